@@ -387,7 +387,7 @@ pub struct TlsOptions {
     pub acceptor: tls::Acceptor,
     /// `client.portUnification`: the plaintext port also accepts TLS.
     pub port_unification: bool,
-    /// Maximum number of concurrent handshakes. Further connections are closed.
+    /// Maximum number of concurrent handshakes. Further connections wait.
     pub handshakes_max: u32,
     /// The time limit for a TLS handshake.
     pub handshake_timeout: Duration,

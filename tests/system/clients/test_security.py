@@ -302,24 +302,22 @@ def test_tls_neighbours(tls_server):
 @only_ours  # Debian's server reads the limit before it knows that the port uses TLS, so it enforces none.
 @pytest.mark.system
 def test_tls_stalled_handshakes(tls_server, cleanup):
-    """Handshakes beyond the limit are closed at once, and the others time out."""
+    """Stalled handshakes give way to those that wait beyond the limit, or time out."""
     server = tls_server(QUICK_HANDSHAKE_TIMEOUT | {"netty.server.outstandingHandshake.limit": "3"})
     good, hello, stalled = connect(server), client_hello(), []
     parts = itertools.cycle([hello[:1], hello[:40], hello[:-1]])
 
-    # Connect one at a time, because two shards may process simultaneous connections in any order.
-    def next_is_closed():
+    for _ in range(30):
         stalled.append(cleanup.enter_context(socket.create_connection((server.host, server.secure_port))))
         stalled[-1].sendall(next(parts))
-        return is_closed_soon(stalled[-1], 0.3)
 
     def survives_a_byte(sock):
         with contextlib.suppress(OSError):
             sock.sendall(b"\x00")
         return not is_closed_soon(sock, 0.05)
 
-    wait_for("the handshake limit is enforced", next_is_closed, PATIENCE, every=0)
-    assert sum(not is_closed_soon(sock, 0.05) for sock in stalled) <= 3
+    wait_for("the log names the limit", lambda: 'key="netty.server.outstandingHandshake.limit"' in server.log(), PATIENCE)
+    assert int(server.mntr()["zk_connections_shed_count"]) > 0
     assert good.get("/").err == OK
     # An occasional byte does not extend the timeout.
     wait_for("the incomplete handshakes time out", lambda: not sum(map(survives_a_byte, stalled)), PATIENCE, every=0)

@@ -81,6 +81,7 @@ def test_a_full_line_closes_the_connection(server):
         # The shards may take the requests in any order.
         for client in reversed(clients):
             assert client.take().err == OK
+    assert int(server.mntr()["zk_connections_shed_count"]) > 0
 
 
 @pytest.mark.system

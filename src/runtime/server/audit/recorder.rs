@@ -155,7 +155,8 @@ impl Recorder {
         if std::mem::replace(&mut self.warned_of, total) != total {
             tracing::warn!(
                 target: "server",
-                total_dropped = total, "audit log is blocked or too slow, dropping records"
+                total_dropped = total, key = "zoo.audit.queueSizeInKb",
+                "audit log is blocked or too slow, dropping records"
             );
         }
     }

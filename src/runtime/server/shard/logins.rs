@@ -13,6 +13,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::AuthRequest;
 
 use super::Host;
+use crate::admin::metrics::Counter;
 use crate::rt::executor::sleep;
 use crate::rt::kerberos::{self, Accepted, Acceptor, TOKEN_BYTES_MAX};
 use crate::rt::workers::Workers;
@@ -49,10 +50,17 @@ impl Host {
 
     /// Returns `None` if the request is malformed, or would wait too long.
     async fn judge_login(&self, id: ConnectionId, peer: SocketAddr, sasl: &mut Option<Box<Exchange>>) -> Option<Login> {
-        let ticket = match attempt_in(self.shard.borrow().pending_login(id)?) {
-            Some(attempt) => Some(self.shared.guesses.admit(peer.ip(), &attempt, clock::now(), WAIT_MAX)?),
-            None => None,
-        };
+        let admitted = attempt_in(self.shard.borrow().pending_login(id)?)
+            .map(|attempt| self.shared.guesses.admit(peer.ip(), &attempt, clock::now(), WAIT_MAX));
+        if matches!(admitted, Some(None)) {
+            tracing::warn!(
+                target: "client",
+                %peer, max_s = WAIT_MAX.as_secs(), "login would wait too long after password guesses, closing connection"
+            );
+            self.count(Counter::ConnectionsShed, 1);
+            return None;
+        }
+        let ticket = admitted.flatten();
         // Wait even if the connection closes. It counts towards `maxClientCnxns` until then, which limits the places in
         // line that one address can take.
         if let Some(wait) = ticket.as_ref().map(|ticket| ticket.wait(clock::now())).filter(|wait| !wait.is_zero()) {

@@ -195,9 +195,11 @@ struct Host {
     worker: Sleeper,
     pacer: Sleeper,
     waiters: RefCell<CommandWaiters>,
-    /// Queries and their parts, on their way to the replica. The limits on waiters bound their number.
+    /// Queries and their parts, on their way to the replica. Each command runs only once at a time.
     queries: RefCell<VecDeque<ToReplicaInbox>>,
     handshakes: StalledHandshakes,
+    /// Admits the connections to their TLS handshakes in arrival order.
+    handshake_line: tokio::sync::Mutex<()>,
     /// The threads that look up the names of TLS clients.
     lookups: OnceCell<Rc<Workers>>,
     /// Checks Kerberos tickets, which needs the keytab and the replay cache on the disk.
@@ -262,6 +264,7 @@ pub(super) async fn run(
         waiters: RefCell::default(),
         queries: RefCell::default(),
         handshakes: StalledHandshakes::default(),
+        handshake_line: tokio::sync::Mutex::default(),
         lookups: OnceCell::new(),
         kerberos: OnceCell::new(),
     });

@@ -122,18 +122,18 @@ fn a_client_is_served_between_the_handshakes_of_others() {
     server.stop();
 }
 
-/// Whether a new client is accepted within half of [`TIMEOUT`]. `meanwhile` is called between its attempts.
+/// Whether a new client's first attempt succeeds within half of [`TIMEOUT`]. `meanwhile` is called while it waits.
 fn is_accepted(server: &Server, mut meanwhile: impl FnMut()) -> bool {
-    let end = clock::now() + TIMEOUT / 2;
-    let is_served = || tls::established(dial(server), Protocol::Tls13).write_all(&[0]).is_ok();
-    // Retry, because the server refuses the first attempts. To make space for a new client, it must evict a stalled
-    // handshake, and it does so only after a delay.
-    std::iter::repeat_with(|| {
+    let (stream, end) = (dial(server), clock::now() + TIMEOUT / 2);
+    (&stream).write_all(&tls::greeting()).expect("sent");
+    stream.set_read_timeout(Some(TIMEOUT / 200)).expect("a live socket");
+    while clock::now() < end {
         meanwhile();
-        is_served()
-    })
-    .take_while(|_| clock::now() < end)
-    .any(|is_served| is_served)
+        if let Ok(len) = stream.peek(&mut [0]) {
+            return len > 0;
+        }
+    }
+    false
 }
 
 #[test]

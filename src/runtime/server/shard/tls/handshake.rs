@@ -2,11 +2,11 @@
 //!
 //! These limits bound the resources that TLS clients can use:
 //! - [`TlsOptions`] limits how long a handshake may take. It also limits how many handshakes may be in progress on all
-//!   shards together.
+//!   shards together. Further connections wait, and the server does not read from them.
 //! - A step of a handshake takes about a millisecond, so it is deferred work, and shares the shard's budget.
 //! - rustls buffers one incoming record, or one handshake message of at most 64 KiB.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,7 +16,8 @@ use tokio::sync::oneshot;
 use zoo_core::replica::message::ConnectionId;
 
 use crate::admin::metrics::Counter;
-use crate::rt::executor::timeout;
+use crate::rt::clock;
+use crate::rt::executor::{sleep, timeout};
 use crate::rt::resolver::confirmed_name;
 use crate::rt::workers::Workers;
 use crate::server::client_names;
@@ -29,6 +30,11 @@ use crate::tls::{Session, TLS_HANDSHAKE};
 
 /// The maximum number of concurrent lookups of clients' names on one shard.
 const LOOKUPS_MAX: usize = 4;
+
+/// How often a shard's first waiting connection asks for a permit. No event reports that a handshake has stalled.
+const PERMIT_INTERVAL: Duration = Duration::from_millis(10);
+
+const LIMIT_KEY: &str = "netty.server.outstandingHandshake.limit";
 
 /// A permit to run one TLS handshake. Permits limit the number of concurrent handshakes.
 struct Permit(Arc<SharedState>);
@@ -70,17 +76,12 @@ impl Host {
         bytes: &mut Vec<u8>,
     ) -> bool {
         let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
-        let Some(_permit) = Permit::try_acquire(&self.shared, tls.handshakes_max, || self.handshakes.evict_stalled())
-        else {
-            tracing::warn!(
-                target: "client",
-                peer = %socket.stream.peer(), max = tls.handshakes_max,
-                "too many TLS handshakes in progress, closing connection"
-            );
-            self.count(Counter::TlsHandshakesExceeded, 1);
+        let deadline = clock::now() + tls.handshake_timeout;
+        let Some(_permit) = timeout(tls.handshake_timeout, self.await_permit(tls)).await else {
+            self.report_shed(tls, socket.stream.peer(), "its turn did not come in time");
             return false;
         };
-        let outcome = timeout(tls.handshake_timeout, self.run_handshake(tls, socket, port_kind, bytes)).await;
+        let outcome = timeout(deadline.since(clock::now()), self.run_handshake(tls, socket, port_kind, bytes)).await;
         let session = match outcome {
             Some(Ok(Negotiated::Plain)) => return true,
             Some(Ok(Negotiated::Tls(session))) => session,
@@ -101,6 +102,27 @@ impl Host {
         self.turn(|shard| shard.secured(id, session.client().as_deref()));
         socket.secure(session);
         true
+    }
+
+    async fn await_permit(&self, tls: &TlsOptions) -> Permit {
+        let _first = self.handshake_line.lock().await;
+        let evict = || self.handshakes.evict_stalled().inspect(|peer| self.report_shed(tls, *peer, "it has stalled"));
+        loop {
+            if let Some(permit) = Permit::try_acquire(&self.shared, tls.handshakes_max, || evict().is_some()) {
+                return permit;
+            }
+            sleep(PERMIT_INTERVAL).await;
+        }
+    }
+
+    fn report_shed(&self, tls: &TlsOptions, peer: SocketAddr, why: &str) {
+        tracing::warn!(
+            target: "client",
+            %peer, why, key = LIMIT_KEY, max = tls.handshakes_max,
+            "too many TLS handshakes in progress, closing connection"
+        );
+        self.count(Counter::TlsHandshakesExceeded, 1);
+        self.count(Counter::ConnectionsShed, 1);
     }
 
     async fn run_handshake(

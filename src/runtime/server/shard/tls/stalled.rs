@@ -7,6 +7,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -59,19 +60,12 @@ impl StalledHandshakes {
     }
 
     /// Closes the connection of the client that has kept the server waiting longest for a handshake message. Does
-    /// nothing if that wait is shorter than [`MESSAGE_MAX`]. Returns whether it closed a connection.
-    pub(super) fn evict_stalled(&self) -> bool {
+    /// nothing if that wait is shorter than [`MESSAGE_MAX`]. Returns that client's address.
+    pub(super) fn evict_stalled(&self) -> Option<SocketAddr> {
         let mut awaiting_client = self.awaiting_client.borrow_mut();
-        let Some(longest) = awaiting_client.first_entry() else { return false };
-        if clock::now().since(longest.key().0) < MESSAGE_MAX {
-            return false;
-        }
+        let longest = awaiting_client.first_entry().filter(|entry| clock::now().since(entry.key().0) >= MESSAGE_MAX)?;
         let stream = &longest.remove().stream;
-        tracing::warn!(
-            target: "client",
-            peer = %stream.peer(), "too many TLS handshakes in progress, closing the slowest client's connection"
-        );
         stream.shutdown();
-        true
+        Some(stream.peer())
     }
 }
