@@ -187,7 +187,7 @@ fn dropping_a_watcher_removes_its_watches() {
     assert_eq!(received(&mut table, EventType::NodeDeleted, "/5"), [B]);
     table.drop_watcher(B);
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     // /c reuses the slot, which then appears in A's list twice.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
-    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
 }
 
 #[test]
@@ -403,7 +403,7 @@ fn a_watcher_can_be_dropped_incrementally() {
     }
     assert!(table.drop_some(A, 100));
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.watcher_paths.is_empty() && table.paths.is_empty());
+    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
 }
 
 /// A recursive watch fires for a change to a descendant, as in Apache, even if the descendant's path is very long.
@@ -518,6 +518,9 @@ fn a_burst_visits_each_watch_once() {
         table.add(["/a", "/b"][watcher.0 as usize % 2], WatchKind::PersistentRecursive, watcher);
         table.add("/", WatchKind::Child, watcher);
     }
+    // A watch that was removed still makes events visit the root's list.
+    table.add("/", WatchKind::PersistentRecursive, A);
+    table.remove("/", WatcherType::PersistentRecursive, A);
     assert_eq!(table.fire(EventType::NodeCreated, "/a/0", Tables::Data, |_| {}), 150 + 300);
     assert!(table.has_more_above("/a/0", 299) && !table.has_more_above("/a/0", 450));
     for number in 0..Events::BITS {

@@ -241,11 +241,24 @@ impl Output {
     fn push(&mut self, piece: Piece) {
         // The piece must not overtake the frames in `tail`.
         if !self.tail.is_empty() {
-            self.own += size_of::<Piece>() + self.tail.len();
-            self.pieces.push_back(Piece::Own(mem::take(&mut self.tail)));
+            self.seal();
         }
         self.own += size_of::<Piece>();
         self.pieces.push_back(piece);
+    }
+
+    /// Keeps a backlog in pieces. One long buffer would double, and would be freed only when all of it is sent.
+    pub(crate) fn limit_tail(&mut self) {
+        if self.tail.len() > COPIED_BYTES_MAX {
+            // An allocator may keep the unused half in spite of `shrink_to_fit`.
+            self.tail = self.tail.as_slice().to_vec();
+            self.seal();
+        }
+    }
+
+    fn seal(&mut self) {
+        self.own += size_of::<Piece>() + self.tail.len();
+        self.pieces.push_back(Piece::Own(mem::take(&mut self.tail)));
     }
 
     /// If `pieces` are next, copies one slice of them.
@@ -342,9 +355,7 @@ impl Output {
             }
         } else if len < self.tail.len() {
             // A slow client may keep these bytes for a long time, so free the unused capacity.
-            self.head = mem::take(&mut self.tail);
-            self.head.drain(..len);
-            self.head.shrink_to_fit();
+            self.head = mem::take(&mut self.tail)[len..].to_vec();
             self.own = self.head.len();
         } else if self.tail.capacity() > OUT_REUSE_BYTES {
             self.tail = Vec::new();

@@ -55,6 +55,7 @@ impl Shard {
             connection.flushed_at = self.clock.now();
         }
         if !connection.output.is_empty() {
+            connection.output.limit_tail();
             connection.account_buffers();
             self.shed_backlogs();
         }

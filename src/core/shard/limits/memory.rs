@@ -3,7 +3,7 @@
 //! | Used part of the budget | Effect |
 //! |---|---|
 //! | an eighth: *tight* | A connection gets one large response at a time. The server builds one long read at a time. |
-//! | half: *short* | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
+//! | half | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
 //! | three quarters: *scarce* | The last long read pauses too. |
 //! | all | Only what cannot wait gets here, such as watch events. See [`super::shedding`]. |
 
@@ -28,7 +28,7 @@ pub(crate) struct MemoryUsage {
     pub(crate) queued: Cell<usize>,
     /// This shard's part of the budget.
     pub(crate) buffered: Cell<usize>,
-    /// The full length of the requests that were admitted while memory was short.
+    /// The full length of the requests that were admitted while memory was tight.
     pub(crate) receiving: Cell<usize>,
     /// The unsent output. A connection counts at most `frame_bytes_max`, so that one slow client cannot stop the others.
     sending: Cell<usize>,
@@ -69,11 +69,6 @@ impl MemoryUsage {
         self.total() > self.budget() / 8
     }
 
-    #[inline]
-    pub(crate) fn is_short(&self) -> bool {
-        self.total() > self.budget() / 2
-    }
-
     pub(crate) fn is_scarce(&self) -> bool {
         self.total() > self.budget() / 4 * 3
     }
@@ -84,18 +79,18 @@ impl MemoryUsage {
     }
 
     pub(crate) fn admits_request(&self) -> bool {
-        self.admits(self.receiving.get())
+        self.admits(self.receiving.get(), self.receiving.get() * self.shared.shards())
     }
 
     #[inline]
     pub(crate) fn admits_response(&self) -> bool {
-        self.admits(self.sending.get())
+        self.admits(self.sending.get(), 0)
     }
 
     /// A shard that has nothing under way always admits. So it never has to wait for another shard.
     #[inline]
-    fn admits(&self, under_way: usize) -> bool {
-        under_way * self.shared.shards() <= self.budget() / 16 || !self.is_short()
+    fn admits(&self, under_way: usize, to_come: usize) -> bool {
+        under_way * self.shared.shards() <= self.budget() / 16 || self.total() + to_come <= self.budget() / 2
     }
 
     /// Whether the server's oldest long read, which holds `bytes`, may grow.

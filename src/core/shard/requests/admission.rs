@@ -101,11 +101,9 @@ impl Shard {
     #[inline]
     pub(super) fn admit_rest(&mut self, slot: u32, start: &[u8]) -> Wait {
         let connection = &mut self.connections[slot];
-        if start.len() < SMALL_BYTES || connection.receiving > 0 || !self.memory.is_short() {
-            return Wait::Input;
-        }
         if connection.wait != Wait::For(Resource::RequestMemory) {
-            return Wait::For(Resource::RequestMemory);
+            let must_queue = start.len() >= SMALL_BYTES && connection.receiving == 0 && self.memory.is_tight();
+            return if must_queue { Wait::For(Resource::RequestMemory) } else { Wait::Input };
         }
         // It is this connection's turn. It gets all that it needs, or half-read requests could wait for each other.
         connection.set_receiving(start.first_chunk().map_or(0, |len| u32::from_be_bytes(*len) as usize));

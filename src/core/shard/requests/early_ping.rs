@@ -21,10 +21,10 @@ pub(crate) struct EarlyPings {
 impl Shard {
     /// Answers the next such ping, if there is one. Each byte is searched only once.
     pub(crate) fn answer_early_ping(&mut self, slot: u32) {
-        let connection = &mut self.connections[slot];
-        if connection.translator.is_some() || !self.lease.covers(self.clock.now()) {
+        if self.connections[slot].translator.is_some() || !self.check_lease() {
             return;
         }
+        let connection = &mut self.connections[slot];
         let (input, pings) = (connection.input.rest(), &mut connection.early_pings);
         pings.unsearched = pings.unsearched.min(input.len());
         let mut frames = Reader::new(&input[input.len() - pings.unsearched..]);

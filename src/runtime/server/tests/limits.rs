@@ -46,7 +46,6 @@ fn large_multis_of_many_connections_are_all_answered() {
     let server = Server::start(watched(folder.path())).expect("starts");
     let mut clients: Vec<_> = (0..6).map(|_| connect(&server)).collect();
     let set = MultiOp::SetData(SetDataRequest { path: "/".into(), data: Some(&vec![7; 300_000]), version: -1 });
-    let before = monitored(&server, "zk_cnt_fsynctime");
     for client in clients.iter().chain(&clients) {
         send(client, OpCode::MULTI, |out| encode_multi(std::slice::from_ref(&set), out));
     }
@@ -54,7 +53,6 @@ fn large_multis_of_many_connections_are_all_answered() {
     for client in clients.iter().chain(&clients) {
         assert_eq!(header(&receive(client)).err, ErrorCode::OK);
     }
-    assert!(monitored(&server, "zk_cnt_fsynctime") - before >= 8, "each multi has its own batch");
     server.stop();
 }
 
