@@ -21,7 +21,9 @@ pub struct Shared {
     pub(crate) late_at: AtomicU64,
     /// Bytes of unsent output and unhandled input.
     pub(crate) buffered: AtomicUsize,
-    /// How many such bytes the memory could hold at the last measurement.
+    /// The part of `buffered` that is output.
+    pub(crate) unsent: AtomicUsize,
+    /// How many `buffered` bytes the memory could hold at the last measurement.
     pub(crate) buffered_max: AtomicUsize,
     /// When each shard's oldest long read began, or `u64::MAX` if it has none.
     pub(crate) oldest_reads: Vec<AtomicU64>,

@@ -260,7 +260,7 @@ impl Connection {
     /// Whether the shard keeps reading this connection's requests although it cannot execute them yet.
     fn reads_ahead(&self) -> bool {
         let has_space = match self.wait {
-            Wait::Client => self.back_pressure().reads_ahead() && !self.memory.is_tight(),
+            Wait::Client => self.back_pressure().reads_ahead() && !self.memory.is_short(),
             wait if wait.needs_early_pings() => {
                 self.back_pressure().has_input_space() && (self.read_ahead < SMALL_BYTES || !self.memory.is_tight())
             }

@@ -5,9 +5,10 @@ use std::time::Duration;
 use super::{Connection, Wait};
 use crate::time::Instant;
 
-/// A client that moves less than `PROGRESS_BYTES` in this time is stalled.
+/// A client is stalled if it moves less than its buffers divided by `PROGRESS_DIVISOR` in this time. It would need over two
+/// minutes for them.
 const STALL: Duration = Duration::from_secs(2);
-const PROGRESS_BYTES: u64 = 1024;
+const PROGRESS_DIVISOR: u64 = 64;
 
 /// How the client has dealt with its buffers up to the last tick.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +32,7 @@ impl Connection {
             self.progress = Progress::Idle;
             return;
         };
-        let is_near = |before: u64| moved.abs_diff(before) < PROGRESS_BYTES;
+        let is_near = |before: u64| moved.abs_diff(before) <= self.held() as u64 / PROGRESS_DIVISOR;
         self.progress = match self.progress {
             Progress::Moving(before, since) if is_near(before) && now.since(since) >= STALL => {
                 Progress::Stalled(before)

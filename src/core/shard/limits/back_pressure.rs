@@ -11,7 +11,7 @@
 //! Once the unsent responses reach 16 MiB, the shard stops reading too, and new requests stay in the socket. The shard
 //! still notices that they arrive, and counts this as a heartbeat from the client.
 //!
-//! While [memory](super::memory) is tight, the shard stops executing and reading at 16 KiB of unsent responses.
+//! While [memory](super::memory) is tight, the first step begins at 16 KiB. While it is short, the shard does not read ahead.
 
 /// A higher limit on unsent response bytes, which avoids a deadlock. It applies once a client has filled the buffer
 /// for its requests. Such a client probably sends all its requests before it reads a response. With the normal
@@ -38,13 +38,13 @@ impl BackPressure {
     /// Whether the connection's requests must wait until the client has read more responses.
     #[inline]
     pub(crate) const fn pauses_requests(self) -> bool {
-        self.is_tight || self.reads_ahead() || self.unsent >= self.pause_bytes * OUT_AHEAD_MULTIPLE
+        self.reads_ahead() || self.unsent >= self.pause_bytes * OUT_AHEAD_MULTIPLE
     }
 
     /// Whether the shard keeps reading and buffering requests while their execution is paused.
     #[inline]
     pub(crate) const fn reads_ahead(self) -> bool {
-        self.unsent >= self.pause_bytes && self.has_input_space()
+        (self.is_tight || self.unsent >= self.pause_bytes) && self.has_input_space()
     }
 
     /// Whether the buffer for requests that cannot run yet has space.

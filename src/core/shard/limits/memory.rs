@@ -3,7 +3,7 @@
 //! | Used part of the budget | Effect |
 //! |---|---|
 //! | an eighth: *tight* | A connection gets one large response at a time. The server builds one long read at a time. |
-//! | half | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
+//! | half: *short* | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
 //! | three quarters: *scarce* | The last long read pauses too. |
 //! | all | Only what cannot wait gets here, such as watch events. See [`super::shedding`]. |
 
@@ -69,6 +69,10 @@ impl MemoryUsage {
         self.total() > self.budget() / 8
     }
 
+    pub(crate) fn is_short(&self) -> bool {
+        self.total() > self.budget() / 2
+    }
+
     pub(crate) fn is_scarce(&self) -> bool {
         self.total() > self.budget() / 4 * 3
     }
@@ -93,9 +97,9 @@ impl MemoryUsage {
         under_way * self.shared.shards() <= self.budget() / 16 || self.total() + to_come <= self.budget() / 2
     }
 
-    /// Whether the server's oldest long read, which holds `bytes`, may grow.
-    pub(crate) fn admits_oldest_read(&self, bytes: usize) -> bool {
-        !self.is_scarce() || self.total().saturating_sub(bytes) <= self.budget() / 4
+    /// Whether the server's oldest long read may grow. It waits only for output, because the other buffers may wait for it.
+    pub(crate) fn admits_oldest_read(&self) -> bool {
+        !self.is_scarce() || self.shared.unsent.load(Ordering::Relaxed) <= self.budget() / 8
     }
 
     /// How long a read or its response may be. It does not depend on what other connections hold.
@@ -107,6 +111,7 @@ impl MemoryUsage {
     /// Notes that a connection's unsent output has changed from `before` bytes to `now` bytes.
     pub(crate) fn account_output(&self, before: usize, now: usize) {
         self.sending.update(|bytes| bytes - before.min(self.frame_bytes_max) + now.min(self.frame_bytes_max));
+        self.shared.unsent.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
     }
 
     /// Adds the size of `acl` to the shard's memory usage, because an unsent watch event keeps that ACL in memory. Each

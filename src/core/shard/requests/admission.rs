@@ -69,7 +69,7 @@ impl Shard {
             return Ok(0);
         }
         let bytes = expected_bytes(&self.version, op, body);
-        if bytes >= LARGE_BYTES && !queue.is_empty() {
+        if bytes >= LARGE_BYTES && !queue.is_empty() || queue.promised() >= LARGE_BYTES && self.memory.is_tight() {
             // When a write completes, all reads that were queued after it run in one go.
             Err(Wait::Responses)
         } else if !has_memory && bytes + queue.promised() >= SMALL_BYTES {

@@ -96,14 +96,14 @@ impl LongReads {
 
     /// Chooses the read for the next step, and returns its index. Returns `None` if all must wait for memory.
     fn take_turn(&mut self, memory: &MemoryUsage) -> Option<usize> {
-        let oldest = self.reads.front()?;
+        self.reads.front()?;
         if !memory.is_tight() {
             self.last = if self.last + 1 < self.reads.len().min(RUNNING_MAX) { self.last + 1 } else { 0 };
             return Some(self.last);
         }
         let shards = self.shared.oldest_reads.iter().enumerate();
         let (first, _) = shards.min_by_key(|(_, began)| began.load(Ordering::Relaxed))?;
-        (first == self.shard && memory.admits_oldest_read(oldest.bytes + oldest.body.len())).then_some(0)
+        (first == self.shard && memory.admits_oldest_read()).then_some(0)
     }
 }
 
@@ -165,13 +165,12 @@ impl Shard {
         !self.long_reads.is_empty()
     }
 
-    /// Ends a read that has waited for memory for its session's timeout. Its client has heard nothing meanwhile, and has
-    /// given up. The read must not keep an old version of the tree for ever.
+    /// Ends a read that has waited for memory for its session's timeout. It keeps an old version of the tree, and holds up
+    /// the younger reads.
     pub(crate) fn shed_overdue_read(&mut self, now: Instant) {
-        let is_waiting = |read: &&LongRead| !self.memory.admits_oldest_read(read.bytes + read.body.len());
-        let Some(read) = self.long_reads.reads.front().filter(is_waiting) else { return };
+        let Some(read) = self.long_reads.reads.front().filter(|_| !self.memory.admits_oldest_read()) else { return };
         let connection = &self.connections[read.connection.slot];
-        if now.since(read.began) > connection.timeout() && !connection.output.is_sendable() {
+        if now.since(read.began) > connection.timeout() {
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, session = %connection.session, max_total_bytes = self.memory.budget(),
@@ -190,8 +189,10 @@ impl Shard {
         }
         // The read has a limit of its own, so its growth closes no connection: one that is too long must get its
         // error. But it is the first to go if other buffers need the memory.
-        connection.building = connection.building - read.bytes + read.unfinished.bytes();
-        read.bytes = read.unfinished.bytes();
+        let queued = if let Body::Queued(body) = &read.body { body.len() } else { 0 };
+        let bytes = size_of::<LongRead>() + size_of::<Unfinished>() + queued + read.unfinished.bytes();
+        connection.building = connection.building - read.bytes + bytes;
+        read.bytes = bytes;
         connection.account_buffers();
     }
 

@@ -139,7 +139,7 @@ fn slow_readers_stay_and_stalled_ones_make_way() {
         assert_eq!(Vec::from_iter(server.0[last].frames(reader).iter().map(|frame| header(frame).xid)), [Xid::PING]);
         (0..6).for_each(|_| server.tick());
         assert!(server.open() < CLIENTS);
-        (0..70).for_each(|_| server.tick());
+        (0..50).for_each(|_| server.tick());
         assert!(server.0[last].frames(reader)[0].len() > VALUE);
     }
 }
@@ -175,5 +175,30 @@ fn a_herd_of_large_requests_waits_for_memory() {
             });
         }
         server.assert_all_get(1, 80);
+    }
+}
+
+#[test]
+fn a_dead_client_does_not_keep_its_session_by_waiting() {
+    for mut server in servers() {
+        server.each(|rig, client| rig.clients[client].1.unsent.set(1 << 20));
+        server.ask(OpCode::GET_DATA, "/a", 1);
+        for _ in 0..30 {
+            server.each(|rig, client| rig.clients[client].1.unsent.update(|bytes| bytes - 1000));
+            server.tick();
+        }
+        let waiter = server.0.last().and_then(|rig| rig.shard.connections.values().last()).expect("it is still open");
+        assert!(!waiter.has_unsent() && waiter.last_active == Instant(0) + waiter.timeout());
+    }
+}
+
+#[test]
+fn a_client_that_sends_everything_first_goes_on_while_memory_is_tight() {
+    let mut rig = Rig::new(1, Options { buffered_bytes_max: 200_000, unsent_pause_bytes: 5000, ..Options::default() });
+    rig.clients[0].1.is_full.set(true);
+    while rig.shard.connections[0].output.bytes() < 50_000 {
+        assert_eq!(rig.shard.connections[0].interest(), Interest::Read);
+        rig.request(0, OpCode::EXISTS, 1);
+        rig.finish();
     }
 }

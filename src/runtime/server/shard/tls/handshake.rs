@@ -77,7 +77,8 @@ impl Host {
     ) -> bool {
         let tls = self.options.tls.as_ref().expect("a TLS port is opened only if TLS is configured");
         let deadline = clock::now() + tls.handshake_timeout;
-        let Some(_permit) = timeout(tls.handshake_timeout, self.await_permit(tls)).await else {
+        // Under overload, every handshake would otherwise begin just before its deadline.
+        let Some(_permit) = timeout(tls.handshake_timeout / 2, self.await_permit(tls)).await else {
             self.report_shed(tls, socket.stream.peer(), "its turn did not come in time");
             return false;
         };
