@@ -340,6 +340,11 @@ impl Pipeline {
         self.tree.create_version()
     }
 
+    /// See [`Tree::reclaim`].
+    pub fn reclaim(&mut self, nodes_min: usize) -> bool {
+        self.tree.reclaim(nodes_min)
+    }
+
     /// The sessions.
     pub const fn sessions(&self) -> &Sessions {
         &self.sessions

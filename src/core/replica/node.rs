@@ -285,6 +285,12 @@ impl Replica {
         }
     }
 
+    /// Frees a part of the tree's old versions, usually within a millisecond. Returns true if no work remains.
+    pub fn reclaim(&mut self) -> bool {
+        const NODES: usize = 4096;
+        self.common.pipeline_mut().reclaim(NODES)
+    }
+
     /// Running totals of the replica's work. They are cheap enough to read in every turn.
     pub fn work_done(&self) -> WorkDone {
         self.common.meter().work_done()

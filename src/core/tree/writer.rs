@@ -34,9 +34,13 @@ use crate::wire::watch_event::EventType;
 /// old node cannot be freed at once. Older versions may still need it. So after each batch, the tree examines the
 /// replaced nodes and frees those that no version needs.
 ///
-/// After a batch that replaced `n` nodes, the tree examines at most `RECLAIM_MIN + 2 * n` nodes. Examining
+/// After a batch that replaced `n` nodes, the tree examines about `RECLAIM_MIN + 2 * n` nodes. Examining
 /// `RECLAIM_MIN` nodes takes about 0.1 ms.
 const RECLAIM_MIN: usize = 1024;
+
+/// How many older versions the tree visits for each new one, on average. Every read between two pipelined writes holds a
+/// version, so there can be hundreds of thousands.
+const VISITS_PER_VERSION: usize = 4;
 
 const ROOT: &str = "/";
 const ZOOKEEPER: &str = "/zookeeper";
@@ -133,9 +137,9 @@ pub struct Tree {
     pub(super) options: Options,
     history: History,
     pub(super) subtrees: Subtrees,
-    /// The number of retired map nodes (replaced but not yet freed), as counted at the end of the last `create_version`
-    /// or `reclaim`. Subtracting this value from the current count gives the number of nodes that the current batch has
-    /// retired.
+    /// The number of new versions that do not call `reclaim`, because its last call had to visit many old ones.
+    reclaims_to_skip: usize,
+    /// The number of retired map nodes (replaced but not yet freed) after the last `reclaim`.
     retired_before: usize,
     /// The TTL znodes that were created, and those that were deleted, since the last `take_ttl_counts`.
     ttl_counts: (u64, u64),
@@ -198,6 +202,7 @@ impl Tree {
             options,
             history: History::default(),
             subtrees: Subtrees::default(),
+            reclaims_to_skip: 0,
             retired_before: 0,
             ttl_counts: (0, 0),
         }
@@ -241,22 +246,28 @@ impl Tree {
 
     /// Ends the current batch of writes, and returns the resulting tree as an immutable version.
     ///
-    /// Also frees replaced map nodes that no version needs. One call examines at most `RECLAIM_MIN` nodes plus twice
-    /// the number that this batch has replaced. That is enough to keep up with the writes. The limit prevents a long
-    /// pause when a finished snapshot releases very many nodes at once.
+    /// Also frees replaced map nodes that no version needs. One call examines about `RECLAIM_MIN` nodes plus twice
+    /// the number that were replaced since the last time. That is enough to keep up with the writes. The limit prevents a
+    /// long pause when a finished snapshot releases very many nodes at once.
+    ///
+    /// The average cost does not depend on the number of versions that readers hold.
     pub fn create_version(&mut self) -> Version {
         let view = self.head.share();
         let version = Version::new(view, self.heap.freeze());
-        let retired = self.heap.stats().retired_nodes.saturating_sub(self.retired_before);
-        self.heap.reclaim_some(RECLAIM_MIN + 2 * retired);
-        self.retired_before = self.heap.stats().retired_nodes;
+        if self.reclaims_to_skip > 0 {
+            self.reclaims_to_skip -= 1;
+        } else {
+            self.reclaim(RECLAIM_MIN);
+        }
         version
     }
 
-    /// Frees unused nodes, examining at most `nodes_max`. Returns true if no work remains. Call this when the server is
-    /// idle. Under load, [`Tree::create_version`] frees enough nodes by itself.
-    pub fn reclaim(&mut self, nodes_max: usize) -> bool {
-        let is_all = self.heap.reclaim_some(nodes_max);
+    /// Frees unused nodes. Examines `nodes_min` of them, and more if there are many versions or newly replaced nodes.
+    /// Returns true if no work remains. Call this regularly, because readers also release versions when nobody writes.
+    pub fn reclaim(&mut self, nodes_min: usize) -> bool {
+        let retired = self.heap.stats().retired_nodes.saturating_sub(self.retired_before);
+        let is_all = self.heap.reclaim_some(nodes_min.saturating_add(2 * retired + self.heap.versions()));
+        self.reclaims_to_skip = self.heap.versions() / VISITS_PER_VERSION;
         self.retired_before = self.heap.stats().retired_nodes;
         is_all
     }

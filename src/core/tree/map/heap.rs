@@ -37,7 +37,6 @@
 //! A reader also sees all writes that built its version. It receives the pin through a channel or lock, and this
 //! handover synchronizes the reader with the writer.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, mem};
@@ -75,6 +74,12 @@ impl Pin {
     pub fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
+    }
+
+    /// Whether all other clones are dropped. If so, their reads have happened before this call.
+    fn is_last(&mut self) -> bool {
+        // Unlike `get_mut`, the first check does not write to a cache line that readers use.
+        Arc::strong_count(&self.0) == 1 && Arc::get_mut(&mut self.0).is_some()
     }
 }
 
@@ -219,7 +224,7 @@ pub struct Heap {
     seed: u64,
     current: u64,
     /// Sorted by ascending version number.
-    versions: VecDeque<Version>,
+    versions: Vec<Version>,
     spare_bags: Vec<Vec<Node>>,
     graveyard: Arc<Graveyard>,
     pool: Pool,
@@ -232,7 +237,7 @@ impl Heap {
         Self {
             seed,
             current: FIRST_VERSION,
-            versions: VecDeque::new(),
+            versions: Vec::new(),
             spare_bags: Vec::new(),
             graveyard: Arc::default(),
             pool: Pool::new(),
@@ -252,7 +257,7 @@ impl Heap {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
         let bag = self.spare_bags.pop().unwrap_or_default();
-        self.versions.push_back(Version {
+        self.versions.push(Version {
             number: self.current,
             pin: Some(pin.clone()),
             bag,
@@ -260,7 +265,9 @@ impl Heap {
             first_part: 0,
             abandoned: false,
         });
-        self.advance();
+        // At a million versions per second, the counter overflows only after half a million years.
+        self.current += 1;
+        self.stats.live_versions += 1;
         pin
     }
 
@@ -270,25 +277,22 @@ impl Heap {
     }
 
     /// Frees nodes that no live version needs, examining at most `nodes_max` retired nodes. Returns true if no work
-    /// remains.
+    /// remains. Each call also visits all [versions](Self::versions), so do not call it for each of many.
     pub fn reclaim_some(&mut self, nodes_max: usize) -> bool {
-        for version in &mut self.versions {
-            if version.pin.as_mut().is_some_and(|pin| Arc::get_mut(&mut pin.0).is_some()) {
-                version.pin = None;
-            }
-        }
         let mut budget = nodes_max;
         let mut older = None;
-        let mut index = 0;
-        while index < self.versions.len() {
+        // The versions that stay move to the front, in their order.
+        let mut kept = 0;
+        for index in 0..self.versions.len() {
+            if self.versions[index].pin.take_if(Pin::is_last).is_some() {
+                self.stats.live_versions -= 1;
+            }
             while budget > 0
                 && let Some(node) = self.versions[index].take(&mut budget)
             {
                 budget = budget.saturating_sub(1);
-                match older {
-                    Some(older) if node.version() <= self.versions[older].number => {
-                        self.versions[older].bag.push(node);
-                    }
+                match older.map(|older: usize| &mut self.versions[older]) {
+                    Some(older) if node.version() <= older.number => older.bag.push(node),
                     // SAFETY: no reader of any version can reach the node. The readers of the version at `index` have
                     // released it. Newer live versions no longer contain it (see the invariants in the module
                     // documentation). Older live versions never contained it, because they were frozen before it was
@@ -296,22 +300,23 @@ impl Heap {
                     _ => unsafe { self.free_retired(node) },
                 }
             }
-            if budget == 0 {
-                self.count_live();
-                return false;
-            }
             if self.versions[index].pin.is_some() {
-                older = Some(index);
-                index += 1;
+                older = Some(kept);
+            } else if budget > 0 {
                 continue;
             }
-            let emptied = self.versions.remove(index).expect("the index is in range");
-            if self.spare_bags.len() < SPARE_BAGS_MAX && emptied.bag.capacity() <= SPARE_BAG_NODES_MAX {
-                self.spare_bags.push(emptied.bag);
-            }
+            self.versions.swap(kept, index);
+            kept += 1;
         }
-        self.count_live();
-        true
+        let emptied = self.versions.drain(kept..).map(|version| version.bag);
+        let wanted = SPARE_BAGS_MAX - self.spare_bags.len();
+        self.spare_bags.extend(emptied.filter(|bag| bag.capacity() <= SPARE_BAG_NODES_MAX).take(wanted));
+        budget > 0 || kept == 0
+    }
+
+    /// The number of frozen versions that are live, or whose nodes are not reclaimed yet.
+    pub fn versions(&self) -> usize {
+        self.versions.len()
     }
 
     /// Rolls the heap back to the older version that `to` pins. If later edits retired nodes of that version (marked
@@ -428,16 +433,6 @@ impl Heap {
         self.stats.bytes -= node.size();
         // SAFETY: the caller guarantees that the node is not in use and is never used again.
         unsafe { node.free(&mut self.pool) };
-    }
-
-    fn advance(&mut self) {
-        // At a million versions per second, the counter overflows only after half a million years.
-        self.current += 1;
-        self.count_live();
-    }
-
-    fn count_live(&mut self) {
-        self.stats.live_versions = self.versions.iter().filter(|version| version.pin.is_some()).count();
     }
 }
 

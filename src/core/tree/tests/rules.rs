@@ -493,6 +493,37 @@ fn nodes_retained_by_a_snapshot_are_freed_incrementally() {
     check(world.tree.view());
 }
 
+#[test]
+fn many_held_versions_are_rarely_visited_and_are_freed_behind_a_snapshot() {
+    const HELD: usize = 1000;
+    let mut tree = Tree::new(Options::default());
+    let snapshot = tree.create_version();
+    let (mut held, mut visits) = (std::collections::VecDeque::new(), 0);
+    for n in 1..=10_000 {
+        let (op, txn) = match n % 2 {
+            1 => (OpCode::CREATE, create("/a", b"", CreateKind::Persistent, -1)),
+            _ => (OpCode::DELETE, Txn::Delete { path: "/a".into() }),
+        };
+        tree.apply(&header(op, n), &txn, &mut Vec::new());
+        let before = tree.heap_stats().live_versions;
+        held.push_back(tree.create_version());
+        // Only a visit of all versions finds the released ones.
+        if tree.heap_stats().live_versions <= before {
+            visits += before;
+        }
+        assert!(before < 2 * HELD, "released versions pile up");
+        if held.len() > HELD {
+            check(&held.pop_front().expect("a version"));
+        }
+    }
+    assert!(visits < 10 * 10_000, "{visits} visits");
+    drop(held);
+    while !tree.reclaim(100) {}
+    let stats = tree.heap_stats();
+    assert!(stats.live_versions == 1 && stats.retired_nodes < 10, "{stats:?}");
+    check(&snapshot);
+}
+
 /// These types are passed between threads. The tree goes to the replica, versions go to the shards and the log, and
 /// decoded pieces of a snapshot go to the loader.
 #[test]

@@ -40,6 +40,9 @@ const INBOX_BATCH_MAX: usize = 1024;
 /// A synchronizing member spends at most this part of its time on returning memory to the system.
 const RELEASE_TIME_DIVISOR: u32 = 5;
 
+/// The pause between two steps that free old versions of the tree. Requests get most of the time.
+const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
+
 /// The channels and settings of the replica's event loop.
 pub(super) struct Wiring {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
@@ -142,6 +145,8 @@ struct EventLoop {
     quiet_until: Instant,
     /// The earliest time for [`Self::release_replaced_data`].
     next_release: Instant,
+    /// When [`Self::reclaim`] continues, if it has work left.
+    next_reclaim: Option<Instant>,
     drain_timeout: Duration,
     shutdown: Shutdown,
 }
@@ -202,6 +207,7 @@ impl EventLoop {
             next_log_tick: started + wiring.tick,
             quiet_until: started,
             next_release: started,
+            next_reclaim: None,
             drain_timeout: wiring.drain_timeout,
             shutdown: Shutdown::NotRequested,
         }
@@ -218,7 +224,7 @@ impl EventLoop {
         // `quiet_until`. Ignore the timers in these periods, because an overdue timer would make this loop spin.
         let has_timers = peers.is_none() || self.shutdown.allows_ticks() && self.woken >= self.quiet_until;
         let timer = self.replica.next_timer().filter(|_| has_timers);
-        let due = timer.map_or(self.next_tick, |timer| timer.min(self.next_tick));
+        let due = timer.into_iter().chain(self.next_reclaim).fold(self.next_tick, Instant::min);
         let done = clock::now();
         if let Some(meters) = &mut self.output.meters {
             meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
@@ -315,7 +321,11 @@ impl EventLoop {
         if self.replica.is_memory_check_due() && self.replica.serving_state() == ServingState::Looking {
             self.release_replaced_data(now.instant);
         }
-        if is_due || self.replica.is_memory_check_due() {
+        let is_memory_due = is_due || self.replica.is_memory_check_due();
+        if is_memory_due || self.next_reclaim.is_some_and(|at| now.instant >= at) {
+            self.reclaim();
+        }
+        if is_memory_due {
             let usage = self.memory.usage();
             self.output.shared.listings.fit_into(usage);
             self.output.shared.core.report_free_memory(usage.left());
@@ -341,6 +351,11 @@ impl EventLoop {
         if now >= self.next_release {
             self.next_release = clock::now() + process::release_free_memory() * RELEASE_TIME_DIVISOR;
         }
+    }
+
+    /// Frees the versions that readers have released. Writes do that too, but there may be no more writes.
+    fn reclaim(&mut self) {
+        self.next_reclaim = (!self.replica.reclaim()).then(|| clock::now() + RECLAIM_PAUSE);
     }
 
     fn count_stall(&mut self, now: Instant) {
