@@ -14,7 +14,7 @@
 
 mod parts;
 
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::collections::{HashMap, VecDeque};
 use std::hint::black_box;
 use std::sync::Arc;
@@ -22,6 +22,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
+use mimalloc::MiMalloc;
 use zoo_core::random::Random;
 use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotSource};
@@ -33,28 +34,27 @@ const VERSIONS_ALIVE: usize = 4;
 /// The number of keys created and deleted in one measurement.
 const FRESH: usize = 2_000;
 
-/// An allocator that counts the allocated bytes. The count includes glibc's overhead: each block grows by 8 bytes and
-/// is then rounded up to a multiple of 16.
+/// An allocator that counts the allocated bytes. Each block counts with the size that mimalloc gives it.
 struct Counting;
 
 static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 fn cost(layout: Layout) -> usize {
-    ((layout.size() + 8).next_multiple_of(16)).max(32)
+    mimalloc::good_size(layout.size())
 }
 
-// SAFETY: this allocator only counts bytes. It forwards every call unchanged to the system allocator.
+// SAFETY: this allocator only counts bytes. It forwards every call unchanged to the binary's allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATED.fetch_add(cost(layout), Ordering::Relaxed);
-        // SAFETY: `System.alloc` has the same requirements as this method, and the caller guarantees them.
-        unsafe { System.alloc(layout) }
+        // SAFETY: `MiMalloc.alloc` has the same requirements as this method, and the caller guarantees them.
+        unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         ALLOCATED.fetch_sub(cost(layout), Ordering::Relaxed);
         // SAFETY: as the caller promises.
-        unsafe { System.dealloc(block, layout) }
+        unsafe { MiMalloc.dealloc(block, layout) }
     }
 }
 
@@ -221,14 +221,12 @@ impl<S: Store> Bench<S> {
     fn new(n: usize) -> Self {
         let keys = shuffled(0..n, 1);
         let fresh = shuffled(n..n + FRESH, 2);
-        let before = ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes();
+        let before = ALLOCATED.load(Ordering::Relaxed);
         let mut store = S::new();
         for key in &keys {
             store.create(key);
         }
-        let bytes = (ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes() - before) / n
-            - path(0).len()
-            - DATA_LEN;
+        let bytes = (ALLOCATED.load(Ordering::Relaxed) - before) / n - path(0).len() - DATA_LEN;
         // Request the keys in a different order than they were created in.
         Self { store, bytes, keys: shuffled(0..n, 3), fresh, next: 0 }
     }

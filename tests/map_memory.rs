@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicIsize, Ordering};
 use std::thread;
 
-use zoo_core::tree::map::{Entry, Heap, Map, hash_str, mapped_bytes};
+use zoo_core::tree::map::{Entry, Heap, Map, hash_str};
 
 struct Counting;
 
@@ -35,7 +35,7 @@ unsafe impl GlobalAlloc for Counting {
 static COUNTING: Counting = Counting;
 
 fn allocated() -> isize {
-    ALLOCATED.load(Ordering::SeqCst) + mapped_bytes().cast_signed()
+    ALLOCATED.load(Ordering::SeqCst)
 }
 
 #[derive(Clone)]

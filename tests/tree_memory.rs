@@ -18,14 +18,14 @@ const ZNODES: usize = 60_000;
 const BATCH: usize = 32;
 const VERSIONS_ALIVE: usize = 4;
 
-/// An allocator that counts the allocated bytes, including overhead. As in glibc, each block takes 8 extra bytes, and
-/// its total size is rounded up to a multiple of 16.
+/// An allocator that counts the allocated bytes, including overhead. Each block counts with the size that the binary's
+/// allocator gives it.
 struct Counting;
 
 static ALLOCATED: AtomicUsize = AtomicUsize::new(0);
 
 fn cost(layout: Layout) -> usize {
-    ((layout.size() + 8).next_multiple_of(16)).max(32)
+    mimalloc::good_size(layout.size())
 }
 
 // SAFETY: this allocator forwards every call to the system allocator. Apart from that, it only counts bytes.
@@ -68,7 +68,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     for parent in 0..ZNODES / siblings {
         create(&mut tree, 1, &format!("/parent{parent}"));
     }
-    let before = ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes();
+    let before = ALLOCATED.load(Ordering::Relaxed);
     let mut payload = 0;
     let mut versions = VecDeque::new();
     for n in 0..ZNODES {
@@ -84,7 +84,7 @@ fn bytes_a_znode(siblings: usize) -> usize {
     }
     drop(versions);
     assert!(tree.reclaim(usize::MAX));
-    (ALLOCATED.load(Ordering::Relaxed) + zoo_core::tree::map::mapped_bytes() - before - payload) / ZNODES
+    (ALLOCATED.load(Ordering::Relaxed) - before - payload) / ZNODES
 }
 
 #[test]

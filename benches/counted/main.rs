@@ -11,7 +11,7 @@ mod parts;
 
 mod load;
 
-use std::alloc::{GlobalAlloc, Layout, System};
+use std::alloc::{GlobalAlloc, Layout};
 use std::hint::black_box;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -19,11 +19,12 @@ use clap::{Parser, Subcommand};
 use zoo_core::watch::WatchKind;
 use zoo_core::wire::op::OpCode;
 
+use mimalloc::MiMalloc;
 use parts::reads::{Reads, Watches};
 use parts::writes::Writes;
 use parts::zab::Ensemble;
 
-/// Counts calls to the system allocator. Growing a block counts as an allocation.
+/// Counts calls to the binary's allocator. Growing a block counts as an allocation.
 struct Counting;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -34,29 +35,29 @@ fn count(len: usize) {
     BYTES.fetch_add(len as u64, Ordering::Relaxed);
 }
 
-// SAFETY: this allocator only updates counters and forwards every call to the system allocator.
+// SAFETY: this allocator only updates counters and forwards every call to the binary's allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
         // SAFETY: as the caller promises.
-        unsafe { System.alloc(layout) }
+        unsafe { MiMalloc.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         count(layout.size());
         // SAFETY: as the caller promises.
-        unsafe { System.alloc_zeroed(layout) }
+        unsafe { MiMalloc.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, len: usize) -> *mut u8 {
         count(len.saturating_sub(layout.size()));
         // SAFETY: the arguments are passed on unchanged, and the caller guarantees that they are valid for `realloc`.
-        unsafe { System.realloc(block, layout, len) }
+        unsafe { MiMalloc.realloc(block, layout, len) }
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         // SAFETY: as the caller promises.
-        unsafe { System.dealloc(block, layout) }
+        unsafe { MiMalloc.dealloc(block, layout) }
     }
 }
 

@@ -7,9 +7,8 @@
 //! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
 //! every [`CHECK_AFTER_BYTES`] bytes written to the log.
 //!
-//! When znodes are deleted, the process usually keeps their memory and reuses it for new znodes. The measured memory
-//! use then does not fall, but the server counts the kept memory as free. It estimates the amount from how much the
-//! tree has shrunk since it was largest.
+//! Deleted znodes may share their pages with others that remain. The kernel cannot take such memory back, and only
+//! data of a similar size can reuse it. So it may make up half of the reserve at most.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
 //! used up ([`STEP_DOWN_DIVISOR`]). The other members continue without it.
@@ -49,26 +48,36 @@ fn wanted_free(limit: u64, znodes: u64, is_low: bool) -> u64 {
     reserve.max(znodes * LOAD_BYTES_PER_ZNODE) + if is_low { reserve / RESUME_DIVISOR } else { 0 }
 }
 
+/// A measurement of the process's memory, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryReport {
+    /// The memory that counts towards the limit.
+    pub used: u64,
+    /// The memory that the process may use.
+    pub limit: u64,
+    /// The part of `used` that holds no allocated block.
+    pub reusable: u64,
+}
+
+impl MemoryReport {
+    const fn free(self) -> u64 {
+        self.limit.saturating_sub(self.used)
+    }
+
+    fn lacks(self, wanted: u64) -> bool {
+        self.free() + self.reusable.min(wanted / 2) < wanted
+    }
+}
+
 /// Tracks the process's memory use.
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_low: bool,
-    /// The peak memory use of the process and the peak size of the tree, in bytes.
-    peak: (u64, u64),
     /// The total number of bytes that had been passed to the log when memory use was last measured.
     log_consumed: u64,
 }
 
 impl Memory {
-    /// Returns the number of bytes available for new data. `used` is the process's memory use, and `data` is the size
-    /// of the tree, all in bytes.
-    fn free(&mut self, used: u64, limit: u64, data: u64) -> u64 {
-        self.peak = (self.peak.0.max(used), self.peak.1.max(data));
-        let (peak_used, peak_data) = self.peak;
-        let kept = peak_data.saturating_sub(data).saturating_sub(peak_used - used);
-        limit.saturating_sub(used) + kept
-    }
-
     /// Whether writes that add data are refused.
     pub(super) const fn is_low(&self) -> bool {
         self.is_low
@@ -80,17 +89,17 @@ impl Memory {
         common.space().consumed().abs_diff(self.log_consumed) >= CHECK_AFTER_BYTES
     }
 
-    /// Handles a memory measurement: the process uses `used` bytes, and its limit is `limit` bytes. Tells the pipeline
-    /// to refuse writes that add data while free memory is low. Returns true if memory is almost exhausted, in which
-    /// case a learner must leave the ensemble.
-    pub(super) fn update(&mut self, common: &mut Common, used: u64, limit: u64) -> bool {
+    /// Tells the pipeline to refuse writes that add data while free memory is low. Returns true if memory is almost
+    /// exhausted, in which case a learner must leave the ensemble.
+    pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport) -> bool {
+        let MemoryReport { used, limit, .. } = report;
         let view = common.pipeline().view();
         let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
         self.log_consumed = common.space().consumed();
-        let free = self.free(used, limit, data);
+        let free = report.free();
         common.snapshots_mut().note_memory(data, free);
         let reserve = reserve(limit);
-        let is_low = free < wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low);
+        let is_low = report.lacks(wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low));
         if is_low != self.is_low {
             if is_low {
                 tracing::error!(
@@ -123,13 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn deleted_data_counts_as_free_memory_whether_or_not_it_is_returned_to_the_os() {
-        let mut memory = Memory::default();
-        assert_eq!(memory.free(100, 1000, 50), 900);
-        assert_eq!(memory.free(950, 1000, 800), 50);
-        assert_eq!(memory.free(950, 1000, 600), 250, "the tree retains the freed memory");
-        assert_eq!(memory.free(800, 1000, 600), 250, "most freed memory was returned to the OS");
-        assert_eq!(memory.free(700, 1000, 600), 300);
-        assert_eq!(memory.free(960, 1000, 810), 40, "the freed memory is reused");
+    fn reusable_memory_makes_up_half_of_the_reserve_at_most() {
+        let lacks = |used, reusable| MemoryReport { used, limit: 1000, reusable }.lacks(250);
+        assert!(!lacks(750, 0) && lacks(751, 0));
+        assert!(!lacks(800, 50) && lacks(800, 49));
+        assert!(!lacks(875, 800) && lacks(876, 800), "larger values may not fit into the holes");
     }
 }

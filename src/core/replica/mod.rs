@@ -53,6 +53,6 @@ pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;
 pub(crate) use memory::RESERVE_BYTES_MAX;
-pub use memory::{could_hold, reserve};
+pub use memory::{MemoryReport, could_hold, reserve};
 pub use node::Replica;
 pub use transfer::{Transfer, TransferRefused};

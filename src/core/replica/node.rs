@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::common::{ClientRequest, Common};
 use super::event::{Action, Event, LearnerRank, LinkId, Now, Options};
 use super::member::{EnsembleOptions, Member};
-use super::memory::Memory;
+use super::memory::{Memory, MemoryReport};
 use super::message::{Condition, QueryKind, ReplicaReport, ServingState, ShardBatch, ShardItem, WorkDone};
 use super::queries;
 use super::standalone::Standalone;
@@ -276,10 +276,10 @@ impl Replica {
         self.memory.is_due(&self.common)
     }
 
-    /// Reports a memory measurement: the process uses `used` bytes, and may use at most `limit`.
-    pub fn report_memory(&mut self, now: Now, used: u64, limit: u64) {
+    /// Reports a memory measurement.
+    pub fn report_memory(&mut self, now: Now, report: MemoryReport) {
         self.common.set_now(now);
-        let is_exhausted = self.memory.update(&mut self.common, used, limit);
+        let is_exhausted = self.memory.update(&mut self.common, report);
         if is_exhausted && let Mode::Member(member) = &mut self.mode {
             member.handle_memory_exhausted(&mut self.common);
         }

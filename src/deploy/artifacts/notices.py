@@ -12,6 +12,7 @@ from artifacts.project import ARCHES, ROOT, VERSION, WORK, Failure, emptied, out
 # C code that crates contain, and that their manifests do not name: (project, license, file with its text).
 BUNDLED = {
     "glommio": [("liburing", "MIT", "liburing/LICENSE")],
+    "libmimalloc-sys": [("mimalloc", "MIT", "mimalloc/LICENSE")],
     "ring": [("BoringSSL", "Apache-2.0 AND ISC", "LICENSE-BoringSSL"), ("fiat-crypto", "Apache-2.0", "third_party/fiat/LICENSE")],
 }
 

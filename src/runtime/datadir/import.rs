@@ -16,7 +16,7 @@ use super::layout::{APACHE_FOLDER, restrict_like};
 use super::load::{pacer, progress_log};
 use super::lock::{DataDir, Locked};
 use super::record;
-use crate::rt::process;
+use crate::rt::{allocator, process};
 
 /// The folder that the operator has chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -220,8 +220,7 @@ impl Locked<'_> {
             [process::random(), process::random()],
             &mut progress,
         )?;
-        // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
-        process::release_free_memory();
+        allocator::release();
         Ok(())
     }
 }

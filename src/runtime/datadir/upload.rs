@@ -24,8 +24,8 @@ use super::lock::{DataDir, Locked};
 use super::record;
 use crate::rt::files::{self, NewFile};
 use crate::rt::memory::Memory;
-use crate::rt::process;
 use crate::rt::read_only::ReadOnlyFolder;
+use crate::rt::{allocator, process};
 
 /// The name of the file in `dataDir` until it is complete and verified.
 const UPLOAD: &str = "restore.upload";
@@ -122,8 +122,7 @@ impl Locked<'_> {
             return Ok(None);
         };
         let installed = self.install_file(intent, plan);
-        // Return freed memory to the system. Recovery runs next, on other threads that could not reuse that memory.
-        process::release_free_memory();
+        allocator::release();
         let first = match installed {
             Err(error @ (Error::Invalid(_) | Error::TooLarge(_) | Error::NoSpace(_))) => {
                 tracing::error!(target: "server", %error, "cannot restore the snapshot, keeping the old data");
@@ -145,10 +144,10 @@ impl Locked<'_> {
 
     fn install_file(&self, staged: Intent, plan: Plan) -> Result<Zxid, Error> {
         // Only one tree at a time fits into memory: first that of the stopped server, then the recovered one.
-        process::release_free_memory();
+        allocator::release();
         let (mut folder, old) = self.read()?;
         drop(old);
-        process::release_free_memory();
+        allocator::release();
         if let Some(zxid) = folder.resume(plan)? {
             return Ok(zxid);
         }

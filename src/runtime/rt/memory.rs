@@ -10,8 +10,10 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::cgroup;
+use zoo_core::replica::{MemoryReport, reserve};
+
 use super::limits::{self, Limit};
+use super::{allocator, cgroup};
 
 /// A limit above this value counts as unlimited. cgroup v1 reports "no limit" as a very large number.
 const NO_LIMIT: u64 = 1 << 60;
@@ -82,6 +84,22 @@ impl Memory {
         others.into_iter().fold(resident, |least, kind| if kind.left() < least.left() { kind } else { least })
     }
 
+    /// Measures the memory for the replica, which refuses writes when it is low. If that is near, the allocator first
+    /// releases its free pages. Only then does this function measure the reusable memory, because that takes time.
+    pub(crate) fn report(&self) -> MemoryReport {
+        let usage = self.usage();
+        if usage.left() >= (reserve(usage.limit) / 2 * 3).max(usage.limit / 4) {
+            return MemoryReport { used: usage.used, limit: usage.limit, reusable: 0 };
+        }
+        allocator::economize();
+        let Usage { used, limit } = self.usage();
+        // Resident pages include the holes in huge pages, and exclude the untouched ends of large blocks.
+        let own = sizes().map(|[_, resident, shared, ..]| resident.saturating_sub(shared));
+        let reusable =
+            allocator::sizes().map_or(0, |heap| own.unwrap_or(heap.committed).saturating_sub(heap.allocated));
+        MemoryReport { used, limit, reusable }
+    }
+
     /// The usage of the memory that files on tmpfs take.
     pub(super) fn resident_usage(&self) -> Usage {
         self.kinds()[0]
@@ -89,7 +107,10 @@ impl Memory {
 
     fn kinds(&self) -> [Usage; 3] {
         let (own, all, data) = match sizes() {
-            Some([all, resident, shared, _, _, data]) => (resident.saturating_sub(shared), all, data),
+            Some([all, resident, shared, _, _, data]) => {
+                let unused = self.unused_reservation();
+                (resident.saturating_sub(shared), all.saturating_sub(unused), data.saturating_sub(unused))
+            }
             None => self.estimated_sizes(),
         };
         let files: u64 = self.folders.iter().map(|folder| allocated_bytes(folder)).sum();
@@ -98,6 +119,14 @@ impl Memory {
             Usage { used: all, limit: self.address_space },
             Usage { used: data, limit: self.data },
         ]
+    }
+
+    /// The address space that the allocator keeps for later allocations. Zero if no limit counts it.
+    fn unused_reservation(&self) -> u64 {
+        if self.address_space.min(self.data) >= NO_LIMIT {
+            return 0;
+        }
+        allocator::sizes().map_or(0, |heap| heap.reserved.saturating_sub(heap.committed))
     }
 
     /// Estimates the resident memory, the address space and the data memory without /proc.
@@ -110,8 +139,8 @@ impl Memory {
         };
         // Both figures are upper bounds: the peak never falls, and the heap has pages that were never touched.
         let peak = peak_kib.unsigned_abs() << 10;
-        let heap = heap_bytes().unwrap_or(peak);
-        // The allocator's arenas may reserve a quarter of the address space (see `process::limit_arenas`).
+        let heap = allocator::sizes().map(|heap| heap.committed).or_else(heap_bytes).unwrap_or(peak);
+        // Leave a quarter of the address space for code and stacks.
         (peak.min(heap), heap + self.address_space / 4, heap)
     }
 
@@ -125,7 +154,7 @@ impl Memory {
     }
 }
 
-/// The memory that the allocator has obtained from the kernel, if the C library reports it.
+/// The memory that the C library's allocator has obtained from the kernel, if it reports that.
 fn heap_bytes() -> Option<u64> {
     #[cfg(target_env = "gnu")]
     {

@@ -30,11 +30,13 @@
 //! | [`tmpfs`] | keeps a data folder on tmpfs within the memory limit |
 //! | [`faulty`] | disk fault injection |
 //! | [`limits`], [`cgroup`], [`memory`] | the machine's capabilities and resource limits |
+//! | [`allocator`] | measures the heap, and returns its free memory to the kernel |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
 //! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
 //! | [`process_group`] | child processes that end with their owner |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
+pub mod allocator;
 pub mod archive_folder;
 pub mod backend;
 mod bell;

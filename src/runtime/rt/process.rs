@@ -35,56 +35,8 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 
 /// The processor time that this process has used so far, all its threads together. Zero if the clock is denied.
 pub fn cpu_time() -> Duration {
-    time_of(ClockId::ProcessCPUTime)
-}
-
-fn time_of(clock: ClockId) -> Duration {
-    let time = clock_gettime_dynamic(DynamicClockId::Known(clock));
+    let time = clock_gettime_dynamic(DynamicClockId::Known(ClockId::ProcessCPUTime));
     time.ok().and_then(|time| time.try_into().ok()).unwrap_or_default()
-}
-
-/// Releases freed memory to the operating system. Without this call, glibc keeps megabytes of freed memory after heavy
-/// load. The call blocks other threads' allocations, so call this function rarely.
-///
-/// Returns the processor time that it took: usually a millisecond, but about one more for each thousand large holes.
-pub fn release_free_memory() -> Duration {
-    let before = time_of(ClockId::ThreadCPUTime);
-    #[cfg(target_env = "gnu")]
-    // SAFETY: the call takes no pointers and does its own locking.
-    unsafe {
-        libc::malloc_trim(0);
-    }
-    time_of(ClockId::ThreadCPUTime).saturating_sub(before)
-}
-
-/// Makes each of glibc's malloc arenas return its free end once that exceeds 1 MiB, unless the operator has set a threshold.
-///
-/// By default, the threshold rises with the largest block that was ever freed, up to 64 MiB. Each thread then keeps its
-/// highest use, and [`release_free_memory`] does not reach the ends of those arenas.
-pub fn limit_free_memory() {
-    let tunables = env::var("GLIBC_TUNABLES").unwrap_or_default();
-    let variables = ["MALLOC_TRIM_THRESHOLD_", "MALLOC_MMAP_THRESHOLD_"];
-    if tunables.contains("_threshold") || variables.iter().any(|name| env::var_os(name).is_some()) {
-        return;
-    }
-    #[cfg(target_env = "gnu")]
-    // SAFETY: the calls take no pointers and may be made at any time.
-    unsafe {
-        libc::mallopt(libc::M_TRIM_THRESHOLD, 1 << 20);
-        // That also stops this threshold from rising to its maximum. With 4 MiB, large writes took 40 % more CPU time.
-        libc::mallopt(libc::M_MMAP_THRESHOLD, 32 << 20);
-    }
-}
-
-/// Limits the number of glibc's malloc arenas, so that they use at most a quarter of `address_space` (`ulimit -v`).
-/// glibc reserves an arena of 64 MiB for each thread that allocates. Without this limit, a few helper threads could use
-/// up a small address space.
-pub fn limit_arenas(address_space: u64) {
-    #[cfg(target_env = "gnu")]
-    if let Ok(arenas) = i32::try_from(address_space / 4 / (64 << 20)) {
-        // SAFETY: the call takes no pointer and may be made at any time.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas.max(1)) };
-    }
 }
 
 /// The command that has started this process. It keeps the name of a symbolic link, and an explicit dynamic loader.
@@ -97,12 +49,6 @@ pub fn own_command() -> io::Result<Command> {
     let mut words = line.strip_suffix(b"\0").unwrap_or(&line).split(|&byte| byte == 0).map(OsStr::from_bytes);
     command.arg0(words.next().unwrap_or_default()).args(words);
     Ok(command)
-}
-
-/// Whether the program's file has capabilities or a set-user-ID bit. glibc then ignores or removes its own variables.
-pub fn has_gained_privileges() -> bool {
-    // SAFETY: the call takes no pointer.
-    unsafe { libc::getauxval(libc::AT_SECURE) != 0 }
 }
 
 /// Total size of all files below a folder. Unreadable entries count as 0.

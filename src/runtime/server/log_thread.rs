@@ -19,10 +19,9 @@ use zoo_core::tree::Tree;
 use crate::admin::scrub::ScrubStatus;
 use crate::datadir::{HasLogFile, progress_log};
 use crate::rt::inbox::{Receiver, Sender};
-use crate::rt::{clock, memory, process};
+use crate::rt::{allocator, clock};
 
 use super::archiver::Exchange;
-use super::heap_release::HeapRelease;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
 use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
@@ -136,8 +135,7 @@ fn take(
             core.handle(Command::Tick);
             reporter.meet_archiver(core);
             reporter.has_log_file.on_tick();
-            let is_idle = core.was_idle_between_ticks();
-            reporter.heap.on_tick(clock::now(), is_idle, memory::resident, process::release_free_memory);
+            allocator::release_if_due();
             reporter.space.on_tick(reporter.activity, clock::now());
         }
         LogCommand::Core(command) => core.handle(command),
@@ -162,8 +160,7 @@ fn free(mut tree: Box<Tree>) {
         std::thread::sleep(READERS_POLL);
     }
     drop(tree);
-    // Other threads build the next tree, and their arenas of the allocator cannot use this memory.
-    process::release_free_memory();
+    allocator::release();
 }
 
 fn save_configurations(store: Option<&dyn ConfigStore>, configurations: &Configurations) -> LogMessage {
@@ -182,7 +179,6 @@ pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
-    pub(super) heap: HeapRelease,
     pub(super) has_log_file: HasLogFile,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,
@@ -263,7 +259,7 @@ impl Reporter<'_> {
         settings: &recovery::Options,
     ) -> Result<LogCore, StorageError> {
         // The replica may have dropped a part of the leader's snapshot.
-        process::release_free_memory();
+        allocator::release();
         let (core, recovered) = recovery::reload(core, disk, settings, &mut progress_log())?;
         tracing::info!(target: "storage", zxid = %recovered.tree.view().zxid(), "reloaded the data from disk");
         self.send(LogMessage::Reloaded(Box::new(recovered.into())));

@@ -17,7 +17,6 @@
 //! | `learner_stream` | bulk transfers to learners, each on its own thread |
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
-//! | `heap_release` | when the server releases its free memory |
 //! | [`archiver`] | the thread that copies committed transactions and snapshots into the archive |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`audit`] | the audit log |
@@ -30,7 +29,6 @@ pub mod backup;
 pub mod client_names;
 pub mod embedded;
 pub mod guesses;
-mod heap_release;
 pub mod inspector;
 mod java_pattern;
 mod learner_stream;

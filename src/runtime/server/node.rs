@@ -35,7 +35,6 @@ use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
 use super::archiver::{ArchiverThread, Exchange};
-use super::heap_release::HeapRelease;
 use super::inspector::Inspector;
 use super::log_thread::{self, Ended, Reporter};
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
@@ -331,9 +330,8 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
-        let (slow, heap) = (SlowOperations::new(sync_warning), HeapRelease::default());
-        let reporter =
-            Reporter { to_replica: &reports, slow, space, heap, has_log_file, archiver, activity: &activity };
+        let slow = SlowOperations::new(sync_warning);
+        let reporter = Reporter { to_replica: &reports, slow, space, has_log_file, archiver, activity: &activity };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);

@@ -8,7 +8,7 @@ use std::thread;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{DataDir, Finished};
 use zoo_runtime::rt::signal::{self, Signal};
-use zoo_runtime::rt::{executor, limits, process};
+use zoo_runtime::rt::{executor, limits};
 use zoo_runtime::server::archiver;
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
@@ -23,7 +23,7 @@ use super::supervisor::{RestoreResult, Supervisor};
 use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
 use crate::command::logging::{self, print_error, print_text};
 use crate::command::restart;
-use crate::config::{self, Config, Source};
+use crate::config::{self, Config};
 use crate::http::{self, HttpServer};
 
 /// Runs the server until it is stopped or fails.
@@ -95,12 +95,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         return Err(Failure::new(EXIT_CONFIG, restart::with_krb5_conf(path), None, None));
     }
     if !args.check {
-        let address_space = limits::address_space().map_or(u64::MAX, |limit| limit.soft);
-        check_address_space(address_space)?;
-        // A configuration from a pipe cannot be read again.
-        let can_repeat = !matches!(args.source(), Ok(Source::File(path)) if !path.is_file());
-        restart::with_one_arena_if_tight(&config.folders.data_dir, address_space, can_repeat);
-        process::limit_free_memory();
+        check_address_space(limits::address_space().map_or(u64::MAX, |limit| limit.soft))?;
     }
     log_notices(&config);
     if args.check {

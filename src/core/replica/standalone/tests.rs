@@ -6,6 +6,7 @@ use crate::ids::{ServerId, SessionId, Zxid};
 use crate::latency::{Histogram, Stage};
 use crate::metrics::Latency;
 use crate::pipeline::{self, Pipeline};
+use crate::replica::MemoryReport;
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::SESSION_RESERVE_BYTES;
 use crate::replica::message::{Connect, ConnectionId, QueryKind, ShardBatch, ShardItem, ToShard, Write};
@@ -412,7 +413,7 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
     let mut number = 0;
     let mut create_at = |replica: &mut Replica, used: u64| {
         number += 1;
-        replica.report_memory(at(1), used, GIB);
+        replica.report_memory(at(1), MemoryReport { used, limit: GIB, reusable: 0 });
         let body = create(&format!("/{number}"), b"data", AclList::OPEN, 0);
         write(replica, at(1), session, number, OpCode::CREATE, body);
         log.run(replica, at(1))

@@ -19,9 +19,6 @@ pub(super) struct Activity {
     /// Its length in bytes.
     frame_len: usize,
     has_appended_since_tick: bool,
-    /// Whether the log core had nothing to do between the last two ticks. It had no frame to write in that interval,
-    /// and no snapshot was in progress at the second tick.
-    was_idle_between_ticks: bool,
 }
 
 impl Activity {
@@ -35,10 +32,6 @@ impl Activity {
 
     pub(super) fn appended_at(&self) -> Option<Instant> {
         self.appended_at
-    }
-
-    pub(super) fn was_idle_between_ticks(&self) -> bool {
-        self.was_idle_between_ticks
     }
 
     /// Whether the last frame was submitted so long ago that probably no client is waiting for the device.
@@ -67,9 +60,8 @@ impl Activity {
     }
 
     /// Ends a tick interval. Returns whether the log had no frame to write during it.
-    pub(super) fn end_tick(&mut self, is_quiet: bool, is_snapshotting: bool) -> bool {
+    pub(super) fn end_tick(&mut self, is_quiet: bool) -> bool {
         let was_idle = !self.has_appended_since_tick && is_quiet;
-        self.was_idle_between_ticks = was_idle && !is_snapshotting;
         self.has_appended_since_tick = false;
         was_idle
     }

@@ -158,11 +158,6 @@ impl LogCore {
         self.lifecycle == Lifecycle::Closing
     }
 
-    /// Whether the core was idle between the last two ticks.
-    pub fn was_idle_between_ticks(&self) -> bool {
-        self.activity.was_idle_between_ticks()
-    }
-
     /// Whether a snapshot is in progress or queued.
     pub fn is_snapshotting(&self) -> bool {
         self.snapshots.is_busy()
@@ -270,7 +265,7 @@ impl LogCore {
         self.request_emergency_snapshot();
         self.tick_scrub();
         self.marker.request_if_first(self.frames.durable.zxid);
-        if self.activity.end_tick(self.is_quiet(), self.is_snapshotting()) {
+        if self.activity.end_tick(self.is_quiet()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
             // The log is idle, so free its megabytes of spare buffers. Also resume zero-filling if it was stopped.
             self.buffers = SpareBuffers::default();

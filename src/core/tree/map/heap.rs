@@ -44,7 +44,6 @@ use std::{fmt, mem};
 use super::ahead::AHEAD_MAX;
 use super::node::Node;
 use super::part::{PARTS, Part, Passed};
-use super::pool::Pool;
 
 /// The maximum number of empty bags (garbage lists) kept for reuse. Every version needs a bag, and every write may
 /// create a version. Without reuse, each such write would have to allocate a bag.
@@ -103,18 +102,15 @@ struct Pinned {
 /// releases its version.
 #[derive(Default)]
 struct Graveyard {
-    left: OnceLock<(Vec<Node>, Pool)>,
+    left: OnceLock<Vec<Node>>,
 }
 
 impl Drop for Graveyard {
     fn drop(&mut self) {
-        let Some((left, mut pool)) = self.left.take() else {
-            return;
-        };
-        for node in left {
+        for node in self.left.take().unwrap_or_default() {
             // SAFETY: the heap and all pins are gone, because otherwise they would still keep this graveyard alive. The
-            // node is in no version and in no other bag (garbage list). `pool` is the pool that allocated the node.
-            unsafe { node.free(&mut pool) };
+            // node is in no version and in no other bag (garbage list).
+            unsafe { node.free() };
         }
     }
 }
@@ -227,7 +223,6 @@ pub struct Heap {
     versions: Vec<Version>,
     spare_bags: Vec<Vec<Node>>,
     graveyard: Arc<Graveyard>,
-    pool: Pool,
     stats: HeapStats,
 }
 
@@ -240,7 +235,6 @@ impl Heap {
             versions: Vec::new(),
             spare_bags: Vec::new(),
             graveyard: Arc::default(),
-            pool: Pool::new(),
             stats: HeapStats::default(),
         }
     }
@@ -367,7 +361,6 @@ impl Heap {
             has_no_frozen_version(self) && has_no_frozen_version(&other),
             "one of the heaps has already frozen a version"
         );
-        self.pool.absorb(mem::replace(&mut other.pool, Pool::new()));
         let HeapStats { nodes, bytes, .. } = mem::take(&mut other.stats);
         self.stats.nodes += nodes;
         self.stats.bytes += bytes;
@@ -382,12 +375,6 @@ impl Heap {
     #[inline(always)]
     pub(super) fn current(&self) -> u64 {
         self.current
-    }
-
-    /// The allocator for new nodes. Call [`Heap::count_new`] for each node that is allocated from it.
-    #[inline(always)]
-    pub(super) fn pool(&mut self) -> &mut Pool {
-        &mut self.pool
     }
 
     pub(super) fn count_new(&mut self, node: Node) {
@@ -432,7 +419,7 @@ impl Heap {
         self.stats.nodes -= 1;
         self.stats.bytes -= node.size();
         // SAFETY: the caller guarantees that the node is not in use and is never used again.
-        unsafe { node.free(&mut self.pool) };
+        unsafe { node.free() };
     }
 }
 
@@ -440,13 +427,7 @@ impl Drop for Heap {
     fn drop(&mut self) {
         self.reclaim();
         let left: Vec<Node> = self.versions.iter_mut().flat_map(Version::bags).flat_map(mem::take).collect();
-        let mut pool = mem::replace(&mut self.pool, Pool::new());
-        if left.len() < self.stats.nodes {
-            // Some nodes still belong to a map that was not cleared. That map may still be read, so leak the pool that
-            // holds its nodes.
-            pool.leak();
-        }
-        assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
+        assert!(self.graveyard.left.set(left).is_ok(), "a heap was dropped twice");
         // Readers may still use the remaining nodes, so the graveyard now keeps them alive. It frees them once the heap
         // and every `Pin` have been dropped.
     }

@@ -24,8 +24,7 @@
 //!
 //! [`Leaves`] builds a large map in bulk when all entries are known in advance.
 //!
-//! Paths and data are also used outside the map, so they live in reference-counted blocks (the `shared` module). The
-//! smallest blocks have their own allocator (the `blocks` module).
+//! Paths and data are also used outside the map, so they live in reference-counted blocks (the `shared` module).
 //!
 //! **Rules that the tree must follow** (the compiler does not check them):
 //! - Use a version's handle (`Map::share`) only while holding a [`Pin`] of that version.
@@ -36,18 +35,14 @@
 //!   [`Map::get_mut`] ensures this. Do not clone an entry with nested maps and insert it again.
 
 mod ahead;
-mod blocks;
 mod bulk;
 mod cache;
-mod chunk;
 mod fanout;
 mod hash;
 mod heap;
 mod iter;
 mod node;
 mod part;
-mod pool;
-mod recycle;
 mod shared;
 #[cfg(test)]
 mod tests;
@@ -58,7 +53,6 @@ use std::ptr::NonNull;
 pub use ahead::AHEAD_MAX;
 pub use bulk::Leaves;
 pub(super) use cache::prefetch_value;
-pub use chunk::mapped_bytes;
 use fanout::FANOUT;
 pub use hash::{PrefixHasher, hash_bytes, hash_str};
 pub use heap::{Heap, HeapStats, Pin};
@@ -482,14 +476,14 @@ impl<E: Entry> Map<E> {
 impl Heap {
     fn new_leaf<E: Entry>(&mut self, entry: E, hash: u64) -> Slot {
         let version = self.current();
-        let leaf = Leaf::allocate(self.pool(), version, entry);
+        let leaf = Leaf::allocate(version, entry);
         self.count_new(Node::leaf(leaf));
         Slot::leaf(leaf, tag(hash))
     }
 
     fn new_branch(&mut self, slots: &[Slot; FANOUT]) -> Slot {
         let version = self.current();
-        let branch = Branch::allocate(self.pool(), version, slots);
+        let branch = Branch::allocate(version, slots);
         self.count_new(Node::branch(branch));
         Slot::branch(branch)
     }
@@ -497,7 +491,7 @@ impl Heap {
     fn new_bucket(&mut self, slots: &[Slot], cap: usize) -> Bucket {
         debug_assert!(slots.len() <= cap);
         let version = self.current();
-        let bucket = Bucket::allocate(self.pool(), version, cap);
+        let bucket = Bucket::allocate(version, cap);
         for &slot in slots {
             // SAFETY: the bucket was just allocated with enough capacity.
             unsafe { bucket.push(slot) };

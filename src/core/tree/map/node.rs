@@ -23,15 +23,14 @@
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
 //! every node.
 
-use std::alloc::Layout;
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
 use super::Entry;
 use super::cache::prefetch;
-use super::fanout::{BRANCH_LEN, FANOUT};
+use super::fanout::FANOUT;
 use super::part::Part;
-use super::pool::Pool;
 
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
 /// The maximum number of branch levels. Each level uses some bits of a key's hash to select a child, and all levels
@@ -57,7 +56,7 @@ const BRANCH: usize = 3;
 
 const _: () = assert!(usize::BITS == 64, "slots hold 16 bits beside the address");
 const _: () = assert!(FANOUT.is_power_of_two() && DEPTH_MAX == 12);
-const _: () = assert!(size_of::<Branch>() == BRANCH_LEN && size_of::<BucketHead>() == 16);
+const _: () = assert!(size_of::<Branch>() == 8 + 8 * FANOUT && size_of::<BucketHead>() == 16);
 const _: () = assert!(align_of::<Branch>() > KIND_MASK && align_of::<BucketHead>() > KIND_MASK);
 
 /// The index of the child that a hash selects in a branch at `depth`.
@@ -185,6 +184,13 @@ impl Slot {
     }
 }
 
+#[inline(always)]
+fn allocate(layout: Layout) -> NonNull<u8> {
+    assert!(layout.size() > 0, "a node begins with its version");
+    // SAFETY: the size is not zero.
+    NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
+}
+
 /// An inner node of the trie. Four bits of a key's hash select one of its 16 child slots.
 #[repr(C)]
 pub(super) struct Branch {
@@ -193,8 +199,8 @@ pub(super) struct Branch {
 }
 
 impl Branch {
-    pub(super) fn allocate(pool: &mut Pool, version: u64, slots: &[Slot; FANOUT]) -> NonNull<Self> {
-        let node = pool.allocate(Layout::new::<Self>()).cast::<Self>();
+    pub(super) fn allocate(version: u64, slots: &[Slot; FANOUT]) -> NonNull<Self> {
+        let node = allocate(Layout::new::<Self>()).cast::<Self>();
         // SAFETY: `node` points to newly allocated memory with the layout of a `Branch`.
         unsafe { node.write(Self { version, slots: *slots }) };
         node
@@ -215,16 +221,13 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
     /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
-    /// reuse.
-    ///
-    /// The pool can also split a freed bucket into leaves. A leaf takes 104 bytes for a znode and 16 bytes for a child
-    /// name. Each bucket size is an exact sum of such leaf sizes, so the split wastes no memory.
-    pub(super) fn allocate(pool: &mut Pool, version: u64, cap: usize) -> Self {
-        const CAPS: [usize; 7] = [2, 6, 13, 17, 21, 25, BUCKET_SPLIT];
+    /// reuse. Each size fills a size class of the usual allocators exactly.
+    pub(super) fn allocate(version: u64, cap: usize) -> Self {
+        const CAPS: [usize; 8] = [2, 6, 10, 14, 18, 22, 26, BUCKET_SPLIT];
         // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.
         let cap = CAPS.into_iter().find(|&fits| cap <= fits).unwrap_or_else(|| cap.next_multiple_of(BUCKET_SPLIT));
         let cap = u32::try_from(cap).expect("a bucket has fewer than 2^32 colliding keys");
-        let node = pool.allocate(Self::layout(cap)).cast::<BucketHead>();
+        let node = allocate(Self::layout(cap)).cast::<BucketHead>();
         // SAFETY: `node` points to newly allocated memory whose layout begins with a `BucketHead`.
         unsafe { node.write(BucketHead { version, len: 0, cap }) };
         Self(node)
@@ -333,9 +336,9 @@ pub(super) struct Leaf<E> {
 }
 
 impl<E> Leaf<E> {
-    pub(super) fn allocate(pool: &mut Pool, version: u64, entry: E) -> NonNull<Self> {
+    pub(super) fn allocate(version: u64, entry: E) -> NonNull<Self> {
         const { assert!(align_of::<Self>() > KIND_MASK && align_of::<Self>() <= 16) };
-        let node = pool.allocate(Layout::new::<Self>()).cast::<Self>();
+        let node = allocate(Layout::new::<Self>()).cast::<Self>();
         // SAFETY: `node` points to newly allocated memory with the layout of `Self`.
         unsafe { node.write(Self { version, entry }) };
         node
@@ -459,8 +462,8 @@ impl Node {
     /// Frees this node, but not the nodes below it. If the node is a leaf, its entry is dropped.
     ///
     /// # Safety
-    /// The node's memory came from `pool`. No reader and no other `Node` uses the node now or later.
-    pub(super) unsafe fn free(self, pool: &mut Pool) {
+    /// No reader and no other `Node` uses the node now or later.
+    pub(super) unsafe fn free(self) {
         // SAFETY: by the type's invariant, the node is alive and of this kind. The caller guarantees that this is its
         // last use. The node was allocated with `layout`.
         unsafe {
@@ -469,7 +472,7 @@ impl Node {
             if let Some(drop) = self.kind.drop {
                 drop(address);
             }
-            pool.free(address, layout);
+            dealloc(address.as_ptr(), layout);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! counts. Second, a `SharedStr` is a plain pointer without a length, so it takes one word instead of two. The length
 //! is stored next to the text, which callers read anyway.
 //!
-//! For a znode with a 17-byte path and 100 bytes of data, this saves 60 bytes, including allocator overhead.
+//! For a znode with a 17-byte path and 100 bytes of data, this saves about 40 bytes.
 //!
 //! ```text
 //!   SharedBytes   bytes ---.    len                 SharedStr   one word ---.
@@ -13,7 +13,7 @@
 //!                                                        | count: u32 | 255 | length: u32 | the text |
 //! ```
 
-use std::alloc::Layout;
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
@@ -21,7 +21,6 @@ use std::process::abort;
 use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering, fence};
 
-use super::blocks;
 use super::cache::prefetch;
 
 /// The reference count of a block.
@@ -59,8 +58,8 @@ impl SharedBytes {
             return Self { bytes: NonNull::dangling(), len };
         }
         let layout = Self::layout(len);
-        // `allocate` requires a non-zero size. That always holds here, because the layout includes the reference count.
-        let block = blocks::allocate(layout);
+        // SAFETY: the size is not zero, because the layout includes the reference count.
+        let block = NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout));
         // SAFETY: the new block is aligned for `Count`, and is large enough for one `Count` plus `len` bytes.
         unsafe {
             block.cast::<Count>().write(Count::new(1));
@@ -143,7 +142,7 @@ impl Drop for SharedBytes {
         if self.count().is_some_and(|count| count.fetch_sub(1, Ordering::Release) == 1) {
             fence(Ordering::Acquire);
             // SAFETY: the block was allocated with this layout, and this is its last owner.
-            unsafe { blocks::free(self.bytes.sub(COUNT_LEN), Self::layout(self.len)) };
+            unsafe { dealloc(self.bytes.sub(COUNT_LEN).as_ptr(), Self::layout(self.len)) };
         }
     }
 }

@@ -31,14 +31,11 @@ use crate::monitor::meters::{Meters, Recovery, Stopwatch};
 use crate::rt::executor::{RunBudget, timeout, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Listener;
-use crate::rt::memory::Memory;
-use crate::rt::{clock, process};
+use crate::rt::memory::{Memory, Usage};
+use crate::rt::{allocator, clock};
 
 /// Maximum number of messages taken from the inbox at a time. They all join one group commit.
 const INBOX_BATCH_MAX: usize = 1024;
-
-/// A synchronizing member spends at most this part of its time on returning memory to the system.
-const RELEASE_TIME_DIVISOR: u32 = 5;
 
 /// The pause between two steps that free old versions of the tree. Requests get most of the time.
 const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
@@ -143,8 +140,6 @@ struct EventLoop {
     /// because heartbeats may still be unread in the sockets. A tick at that point would make the replica time out
     /// healthy peers.
     quiet_until: Instant,
-    /// The earliest time for [`Self::release_replaced_data`].
-    next_release: Instant,
     /// When [`Self::reclaim`] continues, if it has work left.
     next_reclaim: Option<Instant>,
     drain_timeout: Duration,
@@ -206,7 +201,6 @@ impl EventLoop {
             log_tick: wiring.tick,
             next_log_tick: started + wiring.tick,
             quiet_until: started,
-            next_release: started,
             next_reclaim: None,
             drain_timeout: wiring.drain_timeout,
             shutdown: Shutdown::NotRequested,
@@ -318,23 +312,22 @@ impl EventLoop {
     /// Periodically measures memory usage, checks for a hung disk and sends a timer tick to the log thread.
     fn check_resources(&mut self, now: Now) {
         let is_due = now.instant >= self.next_log_tick;
-        if self.replica.is_memory_check_due() && self.replica.serving_state() == ServingState::Looking {
-            self.release_replaced_data(now.instant);
-        }
         let is_memory_due = is_due || self.replica.is_memory_check_due();
         if is_memory_due || self.next_reclaim.is_some_and(|at| now.instant >= at) {
             self.reclaim();
         }
         if is_memory_due {
-            let usage = self.memory.usage();
+            let report = self.memory.report();
+            let usage = Usage { used: report.used, limit: report.limit };
             self.output.shared.listings.fit_into(usage);
             self.output.shared.core.report_free_memory(usage.left());
-            self.replica.report_memory(now, usage.used, usage.limit);
+            self.replica.report_memory(now, report);
         }
         if !is_due {
             return;
         }
         self.next_log_tick = now.instant + self.log_tick;
+        allocator::release_if_due();
         if self.hangs.check(&self.disk_activity, now.instant) {
             self.count_stall(now.instant);
         }
@@ -342,14 +335,6 @@ impl EventLoop {
         // fill the log thread's inbox, so send one only if the inbox is empty.
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
-        }
-    }
-
-    /// Returns the memory of the data that a long DIFF has replaced. Other threads have loaded that data, so this one
-    /// cannot reuse its memory. No client waits meanwhile.
-    fn release_replaced_data(&mut self, now: Instant) {
-        if now >= self.next_release {
-            self.next_release = clock::now() + process::release_free_memory() * RELEASE_TIME_DIVISOR;
         }
     }
 

@@ -44,12 +44,12 @@ use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::monitor::command_waiters::CommandWaiters;
 use crate::monitor::query::{Query, QueryResult};
 use crate::monitor::{ListQuery, ListResult, StatusReports, top};
-use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Accepted;
 use crate::rt::socket::set_lease;
 use crate::rt::workers::Workers;
+use crate::rt::{allocator, clock};
 
 use super::guesses::Guesses;
 use super::messages::ToReplicaInbox;
@@ -384,6 +384,7 @@ impl Host {
             sleep(self.options.core.tick_period()).await;
             self.shared.health_monitor.note_shard(self.number, clock::now());
             self.turn(Shard::tick);
+            allocator::release_if_due();
             if self.number == 0 {
                 self.report_nearly_full(self.shard.borrow().version());
             }

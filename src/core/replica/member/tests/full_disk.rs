@@ -1,6 +1,7 @@
 //! Tests of a leader whose disk is full: when it steps down, and what happens to writes that wait for log space.
 
 use super::*;
+use crate::replica::MemoryReport;
 use crate::replica::member::context::StepDown;
 use crate::replica::member::transitions;
 
@@ -183,7 +184,7 @@ fn a_follower_without_memory_leaves_and_comes_back() {
     let mut world = led();
     let measure = |world: &mut World, used: u64| {
         let now = world.now();
-        world.servers.get_mut(&1).unwrap().report_memory(now, used, 1000);
+        world.servers.get_mut(&1).unwrap().report_memory(now, MemoryReport { used, limit: 1000, reusable: 0 });
     };
     measure(&mut world, 950);
     world.run(100);
