@@ -4,7 +4,6 @@ import select
 import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
-from pathlib import Path
 
 import pytest
 
@@ -12,7 +11,6 @@ from tests.system.faults.helpers import GIB, limit
 from tests.system.lib.client import OK, SYSTEM_ERROR, Client
 from tests.system.lib.frames import Op, Reader, multi_body, path_watch, set_watches_body, string
 from tests.system.lib.keeper import BAD_ARGUMENTS, flags, list_with
-from tests.system.lib.servers import zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_keys, fetch
 
@@ -73,19 +71,6 @@ def test_long_reads_do_not_end_a_full_server(start_server):
         client.push(Op.MULTI_READ, gets)
         assert select.select([client.socket.sock], [], [], 60)[0], "neither a response nor a close"
     assert clients[0].get("/0").err == OK
-
-
-@pytest.mark.parametrize("way", ["link", "loader"])
-def test_the_restart_with_one_arena_keeps_the_command(new_server, tmp_path, way):
-    server, link = new_server(launch=limit("AS", GIB)), tmp_path / "other-name"
-    link.symlink_to(zoo_binary())
-    maps = Path("/proc/self/maps").read_text().split()
-    first = [str(link)] if way == "link" else [next(file for file in maps if "/ld-" in file), zoo_binary()]
-    command = server.command()
-    server.command = lambda: [word for own in command for word in (first if own == zoo_binary() else [own])]
-    server.start()
-    assert b"MALLOC_ARENA_MAX=1" in Path(f"/proc/{server.pid}/environ").read_bytes()
-    assert Path(f"/proc/{server.pid}/comm").read_text().strip() == Path(first[0]).name[:15]
 
 
 def test_long_reads_that_exceed_the_memory(start_server):

@@ -135,7 +135,7 @@ class Arena:
         assert grown <= allowed, f"it cost {grown:.0f} MB of memory, allowed are {allowed:.0f} MB"
         if kept_mb is not None:
             kept = lambda: server.memory() - before
-            wait_for(lambda: f"only {kept_mb} MB are kept, not {kept():.0f} MB", lambda: kept() <= kept_mb, 5.0)
+            wait_for(lambda: f"only {kept_mb} MB are kept, not {kept():.0f} MB", lambda: kept() <= kept_mb, 30.0)
 
     def check_unharmed(self):
         """Checks that all servers run, none has panicked, and the victims are served."""

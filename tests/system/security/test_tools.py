@@ -2,12 +2,14 @@
 
 import contextlib
 import os
+from pathlib import Path
 
 import pytest
 
 from tests.system.clients.credentials import sasl_keys
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.kdc import Kdc
+from tests.system.lib.servers import zoo_binary
 
 REQUIRED = {"sessionRequireClientSASLAuth": "true"}
 CLIENT = 'Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="jack" password="secret"; };'
@@ -107,3 +109,16 @@ def test_no_message_shows_a_secret(tmp_path):
             AWS_SECRET_ACCESS_KEY="hunter2",
         )
         assert done.returncode != 0 and done.stderr and "hunter2" not in done.stdout + done.stderr, done
+
+
+@pytest.mark.parametrize("way", ["link", "loader"])
+def test_the_restart_for_kerberos_keeps_the_command(new_server, tmp_path, way):
+    server, link = new_server(environment={"JVMFLAGS": "-Djava.security.krb5.conf=/dev/null"}), tmp_path / "other-name"
+    link.symlink_to(zoo_binary())
+    maps = Path("/proc/self/maps").read_text().split()
+    first = [str(link)] if way == "link" else [next(file for file in maps if "/ld-" in file), zoo_binary()]
+    command = server.command()
+    server.command = lambda: [word for own in command for word in (first if own == zoo_binary() else [own])]
+    server.start()
+    assert b"KRB5_CONFIG=/dev/null" in Path(f"/proc/{server.pid}/environ").read_bytes()
+    assert Path(f"/proc/{server.pid}/comm").read_text().strip() == Path(first[0]).name[:15]

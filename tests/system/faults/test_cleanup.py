@@ -1,0 +1,97 @@
+"""Freed memory returns to the kernel, and a server that was full accepts data again after a cleanup."""
+
+import pytest
+
+from tests.system.faults.helpers import MIB, limit
+from tests.system.lib.client import OK, SESSION_MS, Client
+from tests.system.lib.frames import OPEN, Op, create_body, i32, multi_body, path_version, path_watch
+from tests.system.lib.wait import wait_for
+
+pytestmark = pytest.mark.system
+
+CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10, "forceSync": "no"}
+RELEASE_SECONDS_MAX = 30
+LIMIT_MIB = 256
+
+# Each `multi` handles one group of znodes. Its number replaces the question marks.
+PATHS = [f"/small-?????-{number}" for number in range(1000)]
+LARGE = multi_body([(Op.CREATE, create_body(f"/large-?????-{number}", bytes(20_000), OPEN, 0)) for number in range(25)])
+
+
+def creates(paths):
+    return multi_body([(Op.CREATE, create_body(path, bytes(300), OPEN, 0)) for path in paths])
+
+
+def deletes(paths):
+    return multi_body([(Op.DELETE, path_version(path, -1)) for path in paths])
+
+
+def apply(client, multi, groups=2000):
+    """Sends `multi` for each group, until one fails. Returns how many have succeeded."""
+    for group in range(groups):
+        response = client.ask(Op.MULTI, multi.replace(b"?????", b"%05d" % group))
+        if response.err != OK or response.body.startswith(i32(-1)):
+            return group
+    return groups
+
+
+def wait_accepting(client):
+    wait_for("writes are accepted again", lambda: client.create("/again").err == OK, RELEASE_SECONDS_MAX)
+
+
+@pytest.mark.parametrize("shards", [1, 8])
+def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, shards):
+    server = start_server(CONFIG | {"zoo.shards": shards})
+    client, readers = Client(server), [Client(server) for _ in range(32)]
+    empty = server.memory("RssAnon")
+    assert apply(client, creates(PATHS), 150) == 150 and client.create("/value", bytes(900_000)).err == OK
+    for reader in readers * 4:
+        reader.push(Op.GET_DATA, path_watch("/value", False))
+    assert all(reader.take().err == OK for reader in readers * 4)
+    assert server.memory("RssAnon") > empty + 64
+    assert apply(client, deletes(PATHS), 150) == 150
+    wait_for(
+        lambda: f"the server shrinks from {server.memory('RssAnon'):.0f} MiB to about {empty:.0f} MiB",
+        lambda: server.memory("RssAnon") < empty + 16,
+        RELEASE_SECONDS_MAX,
+    )
+
+
+@pytest.mark.parametrize(
+    "kind, shards",
+    [
+        pytest.param("group", 1, marks=[pytest.mark.cgroups, pytest.mark.full]),
+        pytest.param("group", 8, marks=[pytest.mark.cgroups, pytest.mark.full]),
+        ("DATA", 1),
+        ("DATA", 8),
+        pytest.param("AS", 8, marks=pytest.mark.full),
+    ],
+)
+def test_large_values_use_the_memory_of_deleted_small_znodes(request, kind, shards):
+    size = (512 if kind == "AS" else LIMIT_MIB) * MIB
+    launch = request.getfixturevalue("cgroup")(size) if kind == "group" else limit(kind, size)
+    client = Client(request.getfixturevalue("start_server")(CONFIG | {"zoo.shards": shards}, launch=launch))
+    groups = apply(client, creates(PATHS))
+    assert 100 < groups < 2000 and apply(client, deletes(PATHS), groups) == groups
+    wait_accepting(client)
+    assert size / 8 < apply(client, LARGE) * len(LARGE) < size
+    assert client.exists("/again")
+
+
+@pytest.mark.full
+@pytest.mark.cgroups
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_cleanup_that_empties_no_page(cgroup, start_server, restarts):
+    """Similar znodes reuse the holes. Large values cannot, and are refused before the kernel kills the server."""
+    server = start_server(CONFIG, launch=cgroup(LIMIT_MIB * MIB))
+    groups = apply(Client(server), creates(PATHS))
+    if restarts:
+        # Other threads then have allocated the tree.
+        server.stop()
+        server.start()
+    client = Client(server)
+    apply(client, LARGE.replace(b"large", b"first"))
+    assert apply(client, deletes(PATHS[::2]), groups) == groups
+    wait_accepting(client)
+    assert apply(client, creates(PATHS[::2]), groups // 2) == groups // 2
+    assert apply(client, LARGE) < 2000 and client.exists("/again")
