@@ -37,7 +37,6 @@
 //! A reader also sees all writes that built its version. It receives the pin through a channel or lock, and this
 //! handover synchronizes the reader with the writer.
 
-use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::{fmt, mem};
@@ -45,7 +44,6 @@ use std::{fmt, mem};
 use super::ahead::AHEAD_MAX;
 use super::node::Node;
 use super::part::{PARTS, Part, Passed};
-use super::pool::Pool;
 
 /// The maximum number of empty bags (garbage lists) kept for reuse. Every version needs a bag, and every write may
 /// create a version. Without reuse, each such write would have to allocate a bag.
@@ -76,6 +74,12 @@ impl Pin {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
     }
+
+    /// Whether all other clones are dropped. If so, their reads have happened before this call.
+    fn is_last(&mut self) -> bool {
+        // Unlike `get_mut`, the first check does not write to a cache line that readers use.
+        Arc::strong_count(&self.0) == 1 && Arc::get_mut(&mut self.0).is_some()
+    }
 }
 
 impl fmt::Debug for Pin {
@@ -98,18 +102,15 @@ struct Pinned {
 /// releases its version.
 #[derive(Default)]
 struct Graveyard {
-    left: OnceLock<(Vec<Node>, Pool)>,
+    left: OnceLock<Vec<Node>>,
 }
 
 impl Drop for Graveyard {
     fn drop(&mut self) {
-        let Some((left, mut pool)) = self.left.take() else {
-            return;
-        };
-        for node in left {
+        for node in self.left.take().unwrap_or_default() {
             // SAFETY: the heap and all pins are gone, because otherwise they would still keep this graveyard alive. The
-            // node is in no version and in no other bag (garbage list). `pool` is the pool that allocated the node.
-            unsafe { node.free(&mut pool) };
+            // node is in no version and in no other bag (garbage list).
+            unsafe { node.free() };
         }
     }
 }
@@ -219,10 +220,9 @@ pub struct Heap {
     seed: u64,
     current: u64,
     /// Sorted by ascending version number.
-    versions: VecDeque<Version>,
+    versions: Vec<Version>,
     spare_bags: Vec<Vec<Node>>,
     graveyard: Arc<Graveyard>,
-    pool: Pool,
     stats: HeapStats,
 }
 
@@ -232,10 +232,9 @@ impl Heap {
         Self {
             seed,
             current: FIRST_VERSION,
-            versions: VecDeque::new(),
+            versions: Vec::new(),
             spare_bags: Vec::new(),
             graveyard: Arc::default(),
-            pool: Pool::new(),
             stats: HeapStats::default(),
         }
     }
@@ -252,7 +251,7 @@ impl Heap {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
         let bag = self.spare_bags.pop().unwrap_or_default();
-        self.versions.push_back(Version {
+        self.versions.push(Version {
             number: self.current,
             pin: Some(pin.clone()),
             bag,
@@ -260,7 +259,9 @@ impl Heap {
             first_part: 0,
             abandoned: false,
         });
-        self.advance();
+        // At a million versions per second, the counter overflows only after half a million years.
+        self.current += 1;
+        self.stats.live_versions += 1;
         pin
     }
 
@@ -270,25 +271,22 @@ impl Heap {
     }
 
     /// Frees nodes that no live version needs, examining at most `nodes_max` retired nodes. Returns true if no work
-    /// remains.
+    /// remains. Each call also visits all [versions](Self::versions), so do not call it for each of many.
     pub fn reclaim_some(&mut self, nodes_max: usize) -> bool {
-        for version in &mut self.versions {
-            if version.pin.as_mut().is_some_and(|pin| Arc::get_mut(&mut pin.0).is_some()) {
-                version.pin = None;
-            }
-        }
         let mut budget = nodes_max;
         let mut older = None;
-        let mut index = 0;
-        while index < self.versions.len() {
+        // The versions that stay move to the front, in their order.
+        let mut kept = 0;
+        for index in 0..self.versions.len() {
+            if self.versions[index].pin.take_if(Pin::is_last).is_some() {
+                self.stats.live_versions -= 1;
+            }
             while budget > 0
                 && let Some(node) = self.versions[index].take(&mut budget)
             {
                 budget = budget.saturating_sub(1);
-                match older {
-                    Some(older) if node.version() <= self.versions[older].number => {
-                        self.versions[older].bag.push(node);
-                    }
+                match older.map(|older: usize| &mut self.versions[older]) {
+                    Some(older) if node.version() <= older.number => older.bag.push(node),
                     // SAFETY: no reader of any version can reach the node. The readers of the version at `index` have
                     // released it. Newer live versions no longer contain it (see the invariants in the module
                     // documentation). Older live versions never contained it, because they were frozen before it was
@@ -296,22 +294,23 @@ impl Heap {
                     _ => unsafe { self.free_retired(node) },
                 }
             }
-            if budget == 0 {
-                self.count_live();
-                return false;
-            }
             if self.versions[index].pin.is_some() {
-                older = Some(index);
-                index += 1;
+                older = Some(kept);
+            } else if budget > 0 {
                 continue;
             }
-            let emptied = self.versions.remove(index).expect("the index is in range");
-            if self.spare_bags.len() < SPARE_BAGS_MAX && emptied.bag.capacity() <= SPARE_BAG_NODES_MAX {
-                self.spare_bags.push(emptied.bag);
-            }
+            self.versions.swap(kept, index);
+            kept += 1;
         }
-        self.count_live();
-        true
+        let emptied = self.versions.drain(kept..).map(|version| version.bag);
+        let wanted = SPARE_BAGS_MAX - self.spare_bags.len();
+        self.spare_bags.extend(emptied.filter(|bag| bag.capacity() <= SPARE_BAG_NODES_MAX).take(wanted));
+        budget > 0 || kept == 0
+    }
+
+    /// The number of frozen versions that are live, or whose nodes are not reclaimed yet.
+    pub fn versions(&self) -> usize {
+        self.versions.len()
     }
 
     /// Rolls the heap back to the older version that `to` pins. If later edits retired nodes of that version (marked
@@ -362,7 +361,6 @@ impl Heap {
             has_no_frozen_version(self) && has_no_frozen_version(&other),
             "one of the heaps has already frozen a version"
         );
-        self.pool.absorb(mem::replace(&mut other.pool, Pool::new()));
         let HeapStats { nodes, bytes, .. } = mem::take(&mut other.stats);
         self.stats.nodes += nodes;
         self.stats.bytes += bytes;
@@ -377,12 +375,6 @@ impl Heap {
     #[inline(always)]
     pub(super) fn current(&self) -> u64 {
         self.current
-    }
-
-    /// The allocator for new nodes. Call [`Heap::count_new`] for each node that is allocated from it.
-    #[inline(always)]
-    pub(super) fn pool(&mut self) -> &mut Pool {
-        &mut self.pool
     }
 
     pub(super) fn count_new(&mut self, node: Node) {
@@ -427,17 +419,7 @@ impl Heap {
         self.stats.nodes -= 1;
         self.stats.bytes -= node.size();
         // SAFETY: the caller guarantees that the node is not in use and is never used again.
-        unsafe { node.free(&mut self.pool) };
-    }
-
-    fn advance(&mut self) {
-        // At a million versions per second, the counter overflows only after half a million years.
-        self.current += 1;
-        self.count_live();
-    }
-
-    fn count_live(&mut self) {
-        self.stats.live_versions = self.versions.iter().filter(|version| version.pin.is_some()).count();
+        unsafe { node.free() };
     }
 }
 
@@ -445,13 +427,7 @@ impl Drop for Heap {
     fn drop(&mut self) {
         self.reclaim();
         let left: Vec<Node> = self.versions.iter_mut().flat_map(Version::bags).flat_map(mem::take).collect();
-        let mut pool = mem::replace(&mut self.pool, Pool::new());
-        if left.len() < self.stats.nodes {
-            // Some nodes still belong to a map that was not cleared. That map may still be read, so leak the pool that
-            // holds its nodes.
-            pool.leak();
-        }
-        assert!(self.graveyard.left.set((left, pool)).is_ok(), "a heap was dropped twice");
+        assert!(self.graveyard.left.set(left).is_ok(), "a heap was dropped twice");
         // Readers may still use the remaining nodes, so the graveyard now keeps them alive. It frees them once the heap
         // and every `Pin` have been dropped.
     }
