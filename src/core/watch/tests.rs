@@ -463,8 +463,8 @@ fn a_burst_agrees_with_single_events() {
         if next(2) == 0 {
             let (kind, watcher) = (kinds[next(kinds.len())], Watcher(next(12) as u32));
             (0..12).filter(|_| next(8) > 0).for_each(|other| table.drop_watcher(Watcher(other)));
-            paths.iter().for_each(|path| _ = table.add(path, kind, watcher));
-            paths.iter().for_each(|path| _ = table.add(path, WatchKind::Data, Watcher(11)));
+            paths.iter().for_each(|path| table.add(path, kind, watcher));
+            paths.iter().for_each(|path| table.add(path, WatchKind::Data, Watcher(11)));
         }
         let (mut single, mut expected, mut counts) = (table.clone(), [Events::MIN; 12], Vec::new());
         for _ in 0..next(200) {
@@ -502,7 +502,7 @@ fn a_burst_visits_one_list_for_paths_with_the_same_watchers() {
     let (mut table, mut burst) = (table(), Burst::default());
     let paths = Vec::from_iter((0..Events::BITS).map(|number| format!("/{number}")));
     for path in &paths {
-        (0..300).for_each(|watcher| _ = table.add(path, WatchKind::Data, Watcher(watcher)));
+        (0..300).for_each(|watcher| table.add(path, WatchKind::Data, Watcher(watcher)));
     }
     assert!(paths.iter().all(|path| burst.add(&table, path, Tables::Data)));
     let fired = burst.fire(&mut table);

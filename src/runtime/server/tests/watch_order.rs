@@ -122,7 +122,7 @@ fn check(steps: &[Step], changes: &BTreeMap<Zxid, &[String]>) -> usize {
         assert_eq!(*events, expected, "the events before the response to {request:?} at {zxid}");
         seen = *zxid;
         match request {
-            Request::Watch(path, kind) => _ = table.add(path, *kind, Watcher(0)),
+            Request::Watch(path, kind) => table.add(path, *kind, Watcher(0)),
             Request::Unwatch(path) => _ = table.remove(path, WatcherType::Any, Watcher(0)),
             Request::Set(_) | Request::Ping => {}
         }
