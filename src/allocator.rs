@@ -1,17 +1,25 @@
 //! The settings and figures of mimalloc. No library of ours may name that crate: it also replaces `malloc` in every
 //! program that links it.
 
-use std::ffi::c_long;
+use std::io;
+use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use mimalloc::{Arena, ReserveOptions, option_set, sys};
+use zoo_core::replica::reserve;
 use zoo_runtime::rt::allocator::{self, Allocator, HeapSizes};
-use zoo_runtime::rt::limits;
+use zoo_runtime::rt::limits::{self, Limit};
 
-/// An *arena* is address space that mimalloc reserves at once, and never unmaps. This is its default size, in bytes.
-const ARENA_BYTES: u64 = 1 << 30;
-/// Enough for a small server: mimalloc sets 32 MiB aside for each of its kinds of pages.
-const FIRST_ARENA_BYTES: u64 = 128 << 20;
+/// An *arena* is address space that mimalloc reserves at once, and never unmaps. This is the largest that it supports.
+const ARENA_BYTES_MAX: u64 = 16 << 30;
+/// The start of the heap, which has no huge pages. They save a third of a write's time in a large tree, but would multiply
+/// the memory of an idle server. mimalloc sets 32 MiB aside for each kind of its pages.
+const SMALL_HEAP_BYTES: u64 = 128 << 20;
+/// The usual sizes outside the heap. `ulimit -v` counts both, and `ulimit -d` only the stacks.
+const STACKS_BYTES: u64 = 32 << 20;
+const CODE_BYTES: u64 = 16 << 20;
+/// What mimalloc reserves with each page outside the arenas, and can never use.
+const PAGE_GAP_BYTES: u64 = 64 << 10;
 
 /// mimalloc counts an arena that the program has reserved as committed, and counts its pages again when it uses them.
 static COUNTED_TWICE: AtomicU64 = AtomicU64::new(0);
@@ -24,32 +32,41 @@ static COUNTED_TWICE: AtomicU64 = AtomicU64::new(0);
 static CONFIGURE: extern "C" fn() = configure;
 
 extern "C" fn configure() {
-    let limits = [limits::address_space(), limits::data()];
-    match limits.into_iter().flatten().map(|limit| limit.soft).filter(|&limit| limit < u64::MAX).min() {
-        None => reserve_first_arena(FIRST_ARENA_BYTES),
-        // Reservations count towards `ulimit -v` and `ulimit -d`. After a cleanup, the large first arena can serve blocks
-        // of any size. The later ones are small, so that they leave space for the stacks of new threads.
-        Some(limit) => {
-            reserve_first_arena((limit / 8 * 5).min(ARENA_BYTES));
-            option_set(sys::mi_option_arena_reserve, ((limit / 16).min(ARENA_BYTES) >> 10) as c_long);
-            // A large vector would otherwise reserve twice its size when it grows.
-            option_set(sys::mi_option_remap_threshold, 0);
-        }
+    let within = |limit: io::Result<Limit>, outside: u64| {
+        limit.map_or(u64::MAX, |limit| limit.soft.saturating_sub(spare(limit.soft) + outside))
+    };
+    let heap = within(limits::address_space(), STACKS_BYTES + CODE_BYTES).min(within(limits::data(), STACKS_BYTES));
+    if heap > ARENA_BYTES_MAX {
+        reserve_first_arena(SMALL_HEAP_BYTES);
+    } else if reserve_first_arena(heap) {
+        // This arena holds about all data that the server accepts. More arenas would take the rest of the limit for good.
+        // Without them, mimalloc maps and unmaps further blocks singly.
+        option_set(sys::mi_option_arena_reserve, 0);
+        // A large vector would otherwise reserve twice its size when it grows.
+        option_set(sys::mi_option_remap_threshold, 0);
     }
     allocator::register(&Mimalloc);
 }
 
-/// Huge pages save a third of a write's time in a large tree, but multiply the memory of an idle server. So only the
-/// later arenas get them.
-fn reserve_first_arena(bytes: u64) {
+/// The part of `limit` that stays outside the arena. Long responses need the server's reserve in one piece. But the znodes
+/// that arrive between two measurements would exhaust a small reserve, because small pages take 2.6 times the space there.
+fn spare(limit: u64) -> u64 {
+    if limit >= 1 << 30 { reserve(limit) } else { reserve(limit) / 2 }
+}
+
+/// Returns false if the kernel refuses. mimalloc then reserves arenas by itself.
+fn reserve_first_arena(bytes: u64) -> bool {
+    // mimalloc does not use the remainder.
+    let bytes = bytes - bytes % Arena::min_size() as u64;
     let allows_huge_pages = mimalloc::option_is_enabled(sys::mi_option_allow_thp);
-    option_set(sys::mi_option_allow_thp, 0);
-    if let Some(arena) = Arena::reserve_from_os(bytes as usize, ReserveOptions { commit: true, ..Default::default() }) {
-        allocator::avoid_huge_pages(arena.area());
-        COUNTED_TWICE.store(bytes, Ordering::Relaxed);
-    }
+    option_set(sys::mi_option_allow_thp, (allows_huge_pages && bytes > SMALL_HEAP_BYTES).into());
+    let arena = Arena::reserve_from_os(bytes as usize, ReserveOptions { commit: true, ..Default::default() });
     // With the default of 2, one live block would keep a whole huge page from returning to the kernel.
     option_set(sys::mi_option_allow_thp, allows_huge_pages.into());
+    let Some(area) = arena.map(|arena| arena.area()) else { return false };
+    allocator::avoid_huge_pages(NonNull::slice_from_raw_parts(area.cast(), area.len().min(SMALL_HEAP_BYTES as usize)));
+    COUNTED_TWICE.store(bytes, Ordering::Relaxed);
+    true
 }
 
 struct Mimalloc;
@@ -68,7 +85,9 @@ impl Allocator for Mimalloc {
         };
         let allocated = current(r#""allocated""#)?;
         let committed = current(r#""committed""#)?.saturating_sub(COUNTED_TWICE.load(Ordering::Relaxed));
+        let gaps = current(r#""pages_os_allocated""#)? * PAGE_GAP_BYTES;
+        let reserved = current(r#""reserved""#)?.saturating_sub(gaps);
         // If the kernel does not overcommit, mimalloc does not count the pages of the first arena.
-        Some(HeapSizes { reserved: current(r#""reserved""#)?, committed: committed.max(allocated), allocated })
+        Some(HeapSizes { reserved, committed: committed.max(allocated), allocated })
     }
 }

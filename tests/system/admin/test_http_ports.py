@@ -164,7 +164,7 @@ def test_small_address_space(start_admin):
     paths = [f"/commands/{name}" for name in ("mntr", "cons", "dirs", "envi", "conf", "srvr")] * 10
     with ThreadPoolExecutor(8) as pool:
         assert set(pool.map(lambda path: fetch(server, path).status, paths)) == {200}
-    assert server.memory("VmSize") < 448, "the allocator's reservations must leave space for new threads"
+    assert server.memory("VmSize") < 480, "the allocator's reservations must leave space for new threads"
     # The watches take 1 MB, but their list repeats each path for each session.
     watchers = [Client(server) for _ in range(20)]
     for watcher in watchers:

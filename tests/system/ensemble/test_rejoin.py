@@ -175,8 +175,6 @@ def tight(shape, kind, new_ensemble, cgroup, cleanup):
             member.launch = cgroup(int(used / 0.7 * MIB)) if kind == "group" else limit("AS", int((used / 0.7 + 256) * MIB))
             cleanup.callback(member.kill)  # before its group is removed
         checks.append(lambda: member.memory("VmHWM") < used / 0.7)
-        if kind == "AS":
-            checks.append(lambda: member.memory("VmPeak") < used / 0.7 + 128)
         return ensemble, relay
 
     yield start
