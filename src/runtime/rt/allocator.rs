@@ -64,7 +64,7 @@ pub(crate) fn release_if_due() {
 
 /// Like [`release`], when memory is short. The process gets no new huge pages from now on, because the kernel would
 /// fill the released holes again to form them.
-pub(super) fn economize() {
+pub(crate) fn economize() {
     if let Some(allocator) = ALLOCATOR.get() {
         // If a seccomp filter rejects the call, the server only refuses writes sooner.
         let _ = rustix::thread::disable_transparent_huge_pages(true);

@@ -10,8 +10,6 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use zoo_core::replica::{MemoryReport, reserve};
-
 use super::limits::{self, Limit};
 use super::{allocator, cgroup};
 
@@ -82,22 +80,6 @@ impl Memory {
     pub fn usage(&self) -> Usage {
         let [resident, others @ ..] = self.kinds();
         others.into_iter().fold(resident, |least, kind| if kind.left() < least.left() { kind } else { least })
-    }
-
-    /// Measures the memory for the replica, which refuses writes when it is low. If that is near, the allocator first
-    /// releases its free pages. Only then does this function measure the reusable memory, because that takes time.
-    pub(crate) fn report(&self) -> MemoryReport {
-        let usage = self.usage();
-        if usage.left() >= (reserve(usage.limit) / 2 * 3).max(usage.limit / 4) {
-            return MemoryReport { used: usage.used, limit: usage.limit, reusable: 0 };
-        }
-        allocator::economize();
-        let Usage { used, limit } = self.usage();
-        // Resident pages include the holes in huge pages, and exclude the untouched ends of large blocks.
-        let own = sizes().map(|[_, resident, shared, ..]| resident.saturating_sub(shared));
-        let reusable =
-            allocator::sizes().map_or(0, |heap| own.unwrap_or(heap.committed).saturating_sub(heap.allocated));
-        MemoryReport { used, limit, reusable }
     }
 
     /// The usage of the memory that files on tmpfs take.
@@ -192,6 +174,13 @@ pub(super) fn sysconf(name: libc::c_int) -> Option<u64> {
 
 fn pages_to_bytes(pages: Option<u64>) -> Option<u64> {
     pages?.checked_mul(sysconf(libc::_SC_PAGESIZE)?)
+}
+
+/// The resident memory that holds no allocated block, in bytes. Zero without a registered allocator.
+pub(crate) fn reusable() -> u64 {
+    // Resident pages include the holes in huge pages, and exclude the untouched ends of large blocks.
+    let own = sizes().map(|[_, resident, shared, ..]| resident.saturating_sub(shared));
+    allocator::sizes().map_or(0, |heap| own.unwrap_or(heap.committed).saturating_sub(heap.allocated))
 }
 
 /// The resident set size in bytes.

@@ -62,7 +62,7 @@ def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, 
     [
         pytest.param("group", 1, marks=[pytest.mark.cgroups, pytest.mark.full]),
         pytest.param("group", 8, marks=[pytest.mark.cgroups, pytest.mark.full]),
-        ("DATA", 1),
+        pytest.param("DATA", 1, marks=pytest.mark.full),
         ("DATA", 8),
         pytest.param("AS", 8, marks=pytest.mark.full),
     ],

@@ -14,7 +14,7 @@ use std::time::Duration;
 use self::output::{ClientPorts, Output};
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{Event, Now, Replica, Transfer};
+use zoo_core::replica::{Event, MemoryReport, Now, Replica, Transfer, reserve};
 use zoo_core::storage::core::{Command, Report};
 use zoo_core::time::Instant;
 
@@ -31,7 +31,7 @@ use crate::monitor::meters::{Meters, Recovery, Stopwatch};
 use crate::rt::executor::{RunBudget, timeout, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Listener;
-use crate::rt::memory::{Memory, Usage};
+use crate::rt::memory::{self, Memory};
 use crate::rt::{allocator, clock};
 
 /// Maximum number of messages taken from the inbox at a time. They all join one group commit.
@@ -317,11 +317,7 @@ impl EventLoop {
             self.reclaim();
         }
         if is_memory_due {
-            let report = self.memory.report();
-            let usage = Usage { used: report.used, limit: report.limit };
-            self.output.shared.listings.fit_into(usage);
-            self.output.shared.core.report_free_memory(usage.left());
-            self.replica.report_memory(now, report);
+            self.measure_memory(now);
         }
         if !is_due {
             return;
@@ -336,6 +332,18 @@ impl EventLoop {
         if self.output.log.is_empty() {
             let _ = self.output.log.try_send(LogCommand::Core(Command::Tick));
         }
+    }
+
+    fn measure_memory(&mut self, now: Now) {
+        let (mut usage, mut reusable) = (self.memory.usage(), 0);
+        // Asking the allocator takes time, and matters only if the replica is close to refusing writes.
+        if usage.left() < (reserve(usage.limit) / 2 * 3).max(usage.limit / 4) {
+            allocator::economize();
+            (usage, reusable) = (self.memory.usage(), memory::reusable());
+        }
+        self.output.shared.listings.fit_into(usage);
+        self.output.shared.core.report_free_memory(usage.left());
+        self.replica.report_memory(now, MemoryReport { used: usage.used, limit: usage.limit, reusable });
     }
 
     /// Frees the versions that readers have released. Writes do that too, but there may be no more writes.
