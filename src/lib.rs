@@ -28,6 +28,8 @@
 //! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`; see [`guide::installing`]. Builds
 //! inside the checkout do not need this variable.
 //!
+//! Your program keeps its allocator. `default-features = false` saves the build of mimalloc, which only the binary uses.
+//!
 //! | To | Use |
 //! |---|---|
 //! | run a server inside your program or test | [`ZookeeperServer`], configured with a [`Builder`] |
