@@ -77,7 +77,7 @@ fn tls_errors_name_the_file_and_passwords_are_not_printed() {
 #[test]
 fn subtrees_are_listed_and_deleted_at_once_or_in_batches() -> TestResult {
     // Long names take a refused recursive delete and two batches.
-    for (name_len, transactions) in [(4, 1), (200, 3)] {
+    for (name_len, transactions) in [(4, 1), (800, 3)] {
         let server = ZookeeperServer::builder().start()?;
         let client = server.client()?;
         for (path, data) in [("/a", "first"), ("/a", "second"), ("/a/b", ""), ("/a/b/c", "")] {
@@ -89,7 +89,9 @@ fn subtrees_are_listed_and_deleted_at_once_or_in_batches() -> TestResult {
         assert_eq!(missing, vec![client::MultiOutcome::Failed(ErrorCode::NO_NODE); 2]);
 
         let paths: Vec<_> = (0..1500).map(|number| format!("/a/{number:0name_len$}")).collect();
-        client.multi(&Vec::from_iter(paths.iter().map(|path| Op::create(path, ""))))?;
+        for paths in paths.chunks(500) {
+            client.multi(&Vec::from_iter(paths.iter().map(|path| Op::create(path, ""))))?;
+        }
         let before = client.get("/a")?.1.pzxid;
         client.delete_recursive("/a")?;
         assert_eq!(client.get("/")?.1.pzxid.0 - before.0, transactions);

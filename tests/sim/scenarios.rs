@@ -198,6 +198,8 @@ fn change_leaders(world: &mut World) {
             Link::None | Link::Connecting(..) => false,
         };
         let spared: Vec<Link> = world.clients.iter().map(|client| client.link).filter(is_spared).collect();
+        // After a quick restart, it could win the election again.
+        world.servers[leader].is_kept_down = is_killed;
         match round % 3 {
             0 => world.crash(leader, Crash::Kill),
             1 => assert!(world.transfer(leader, Transfer::Yield)),
