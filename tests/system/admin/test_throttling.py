@@ -45,14 +45,14 @@ def test_cve_2026_100302_memory_limits_a_multi_read_without_other_limits(start_s
     server = start_server({"multiRead.maxOps": 0, "multiRead.maxResponseBytes": 0, "preAllocSize": 64}, launch=cgroup(200 << 20))
     client = Client(server)
     assert client.create("/b", bytes(MB)).err == OK
-    assert [read_times(client, times).err for times in (60_000, 40, 10)] == [BAD_ARGUMENTS, BAD_ARGUMENTS, OK]
+    assert [read_times(client, times).err for times in (60_000, 60, 10)] == [BAD_ARGUMENTS, BAD_ARGUMENTS, OK]
     server.check_healthy()
 
 
 @pytest.mark.fault_injection
 @pytest.mark.system
 def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_server):
-    """The disk hangs. The connection pauses at 64 reads that wait for a write, so the requests after them wait too."""
+    """The disk hangs. The connection pauses at 256 reads that wait for a write, so the requests after them wait too."""
     server = start_server({"throttled_op_wait_time": 1000}, environment={"ZOO_FAULT": "hang:40"})
     client, probe = Client(server), Client(server)
     read = (Op.EXISTS, path_watch("/", False))
@@ -64,13 +64,13 @@ def test_requests_that_waited_too_long_fail_in_order_and_without_effect(start_se
             continue
         late = [(Op.CREATE, create_body(f"/late{number}", b"", OPEN, 0)), read]
         exempt = [(Op.PING, b""), (Op.SET_WATCHES, set_watches_body(0))]
-        requests = [(Op.CREATE, create_body(f"/early{number}", b"", OPEN, 0)), *[read] * 64, *late, *exempt]
+        requests = [(Op.CREATE, create_body(f"/early{number}", b"", OPEN, 0)), *[read] * 256, *late, *exempt]
         client.send(b"".join(client.encode(*request) for request in requests))
         errors = [client.take().err for _ in requests]
         assert probe.take().err == OK
         if set(errors) != {OK}:
             break
-    assert errors == [OK] * 65 + [THROTTLED_OP] * 2 + [OK] * 2
+    assert errors == [OK] * 257 + [THROTTLED_OP] * 2 + [OK] * 2
     assert client.exists(f"/early{number}") and not client.exists(f"/late{number}")
     assert server.mntr()["zk_throttled_ops"] == "2"
 

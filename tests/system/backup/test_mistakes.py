@@ -82,6 +82,7 @@ def test_a_full_store_is_freed(start_server, mount):
     disk = mount("tmpfs", megabytes=4)
     server, store = start_server({"snapCount": 10}), Path(disk, "archive")
     add_snapshots(server, store, 6)
+    oldest = timelines(store)[0]["snapshots"][0]
     fill(disk)
     assert "would remove" in backup("prune", store, "--keep", "0s", "--dry-run")
     server.stop()
@@ -89,7 +90,7 @@ def test_a_full_store_is_freed(start_server, mount):
     server.start()
     wait_archived(server, write(server, 5))
     server.stop()
-    assert len(timelines(store)[0]["snapshots"]) < 6
+    assert oldest not in timelines(store)[0]["snapshots"]
     backup("verify", store)
 
 
