@@ -16,9 +16,8 @@ pub struct Shared {
     pub limits: Limits,
     newest: AtomicI64,
     pub(crate) shares: Totals,
-    /// The bytes by which slow commits have reduced the growth of a fair share, and the time of the last one.
-    pub(crate) late_bytes: AtomicUsize,
-    pub(crate) late_at: AtomicU64,
+    /// The bytes by which the fair share has grown.
+    pub(crate) share_growth: AtomicUsize,
     /// Bytes of unsent output and unhandled input.
     pub(crate) buffered: AtomicUsize,
     /// The part of `buffered` that is output.

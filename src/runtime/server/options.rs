@@ -318,9 +318,10 @@ fn memory_limit() -> usize {
     usize::try_from(Memory::find().limit()).unwrap_or(usize::MAX)
 }
 
-/// The [`shard::Options::queued_bytes_max`] for this number of shards. Together they have at most an eighth of the memory.
+/// The [`shard::Options::queued_bytes_max`] for this number of shards. Together they have at most a 32nd of the memory,
+/// because a follower holds several copies of each write.
 pub fn queued_bytes_max(shards: usize) -> usize {
-    QUEUED_BYTES_MAX.min(memory_limit() / 8) / shards
+    QUEUED_BYTES_MAX.min(memory_limit() / 32) / shards
 }
 
 /// Assignment of threads to cores. `None` leaves a thread unpinned.

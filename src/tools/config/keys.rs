@@ -120,8 +120,8 @@ const EXPLAINED: &[(&[&str], &str)] = &[
             "request_throttle_stall_time",
             "request_throttler.shutdownTimeout",
         ],
-        "the server stops reading from a connection with 4096 pending requests, and from all writers at 256 MiB or an \
-         eighth of the memory",
+        "the server stops reading from a connection with 4096 pending requests, and from all writers at 256 MiB or a \
+         32nd of the memory",
     ),
     (
         &["request_stale_connection_check", "request_stale_latency_check", "request_throttle_drop_stale"],

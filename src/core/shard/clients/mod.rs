@@ -239,6 +239,12 @@ impl Clients {
         self.passed = 0;
     }
 
+    /// See [`Window::note_commit`].
+    #[inline]
+    pub(crate) fn note_commit(&mut self, latency: Duration, weight: Weight, queued: usize, now: Instant) {
+        self.window.note_commit(latency, weight.client, queued, !self.awaited.is_empty(), now);
+    }
+
     /// Notes that the replica has answered this client.
     #[inline]
     pub(crate) fn note_answer(&mut self, client: &Client, now: Instant) {
@@ -279,7 +285,6 @@ impl Clients {
             self.shared.shares.forget(&key);
         }
         self.contested_at.take_if(|at| now.since(*at) > CONTEST);
-        self.window.tick(now);
     }
 
     /// Copies the server's limits. If they have changed, the caller must [apply](Self::apply_limits) them to all clients.

@@ -1,7 +1,8 @@
 //! The size of a fair share.
 //!
-//! Between distant members, a fixed size would leave the links idle. So the share grows with the lowest recent latency of
-//! a commit. It shrinks again while commits take much longer than that: further writes would then only lengthen the line.
+//! Between distant members, a fixed size would leave the links idle. So a full share grows, as far as the lowest recent
+//! latency of a commit allows. It shrinks while commits take much longer than that: further writes would only lengthen the
+//! line. It must not begin large, or the start of a flood would block a narrow link for seconds.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -41,12 +42,20 @@ impl Window {
 
     #[inline]
     pub(crate) fn growth(&self) -> usize {
-        self.growth_max.saturating_sub(self.shared.late_bytes.load(Relaxed))
+        self.growth_max.min(self.shared.share_growth.load(Relaxed))
     }
 
     /// Notes the `latency` of a commit that took `bytes` of a share, while the shard had `queued` bytes unanswered.
+    /// `is_awaited` says whether connections wait for a share.
     #[inline]
-    pub(crate) fn note_commit(&mut self, latency: Duration, bytes: usize, queued: usize, now: Instant) {
+    pub(super) fn note_commit(
+        &mut self,
+        latency: Duration,
+        bytes: usize,
+        queued: usize,
+        is_awaited: bool,
+        now: Instant,
+    ) {
         if latency < self.lowest || now >= self.valid_until {
             self.set_lowest(latency);
             self.valid_until = now + RECENT;
@@ -54,28 +63,21 @@ impl Window {
             // A flood raises all latencies. If it could raise the lowest one, it would enlarge its own share.
             self.valid_until = now + RECENT;
         }
-        if self.growth_max > 0 && bytes > 0 {
-            let is_late = latency > self.lowest + self.lowest / 2;
-            let adjust = |late: usize| if is_late { late + bytes } else { late.saturating_sub(bytes) };
-            self.shared.late_bytes.update(Relaxed, Relaxed, |late| adjust(late).min(self.growth_max));
-            if is_late {
-                self.shared.late_at.store(now.0, Relaxed);
-            }
+        if self.growth_max == 0 || bytes == 0 {
+            return;
+        }
+        let delay = latency - self.lowest;
+        if delay > self.lowest / 2 {
+            self.adjust(|growth| growth.saturating_sub(bytes));
+        } else if is_awaited || queued >= self.bytes() {
+            // The share doubles with each round trip, or quadruples if that cannot make commits late.
+            let factor = if delay <= self.lowest / 8 { 3 } else { 1 };
+            self.adjust(|growth| growth.saturating_add(factor * bytes));
         }
     }
 
-    /// Restores the full size once no commit has been slow for a while.
-    pub(super) fn tick(&self, now: Instant) {
-        if now.since(Instant(self.shared.late_at.load(Relaxed))) > RECENT {
-            self.shared.late_bytes.store(0, Relaxed);
-        }
-    }
-
-    /// A new session gives an idle shard its first estimate. The next commit replaces it: a local session needs no quorum.
-    pub(crate) fn note_session(&mut self, latency: Duration, now: Instant) {
-        if now >= self.valid_until {
-            self.set_lowest(latency);
-        }
+    fn adjust(&self, change: impl Fn(usize) -> usize) {
+        self.shared.share_growth.update(Relaxed, Relaxed, |growth| change(growth).min(self.growth_max));
     }
 
     /// Another leader may be nearer or farther.

@@ -137,7 +137,7 @@ impl Shard {
                     self.clients.note_foreign_write(now);
                 } else if op != OpCode::CLOSE_SESSION && is_ok(&frames[frame.clone()]) {
                     // A learner answers some errors and the end of a local session without a commit.
-                    self.clients.window.note_commit(now.since(started), weight.client, queued, now);
+                    self.clients.note_commit(now.since(started), weight, queued, now);
                 }
                 connection.output.tail.extend_from_slice(&frames[frame.clone()]);
                 let is_ready_next = connection.queue.is_ready_next();

@@ -3,7 +3,8 @@
 //! | Used part of the budget | Effect |
 //! |---|---|
 //! | an eighth: *tight* | A connection gets one large response at a time. The server builds one long read at a time. |
-//! | half: *short* | Large requests and responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
+//! | a quarter | Large requests wait. |
+//! | half: *short* | Large responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
 //! | three quarters: *scarce* | The last long read pauses too. |
 //! | all | Only what cannot wait gets here, such as watch events. See [`super::shedding`]. |
 
@@ -83,18 +84,19 @@ impl MemoryUsage {
     }
 
     pub(crate) fn admits_request(&self) -> bool {
-        self.admits(self.receiving.get(), self.receiving.get() * self.shared.shards())
+        let receiving = self.receiving.get();
+        self.is_little(receiving) || self.total() + receiving * self.shared.shards() <= self.budget() / 4
     }
 
     #[inline]
     pub(crate) fn admits_response(&self) -> bool {
-        self.admits(self.sending.get(), 0)
+        self.is_little(self.sending.get()) || !self.is_short()
     }
 
     /// A shard that has nothing under way always admits. So it never has to wait for another shard.
     #[inline]
-    fn admits(&self, under_way: usize, to_come: usize) -> bool {
-        under_way * self.shared.shards() <= self.budget() / 16 || self.total() + to_come <= self.budget() / 2
+    fn is_little(&self, under_way: usize) -> bool {
+        under_way * self.shared.shards() <= self.budget() / 16
     }
 
     /// Whether the server's oldest long read may grow. It waits only for output, because the other buffers may wait for it.

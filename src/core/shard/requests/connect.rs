@@ -91,7 +91,6 @@ impl Shard {
             tracing::debug!(target: "client", peer = %connection.peer, %session, timeout_ms, "session opened");
             (connection.phase, connection.session, connection.timeout_ms) = (Phase::Open, session, timeout_ms);
             if is_new_session {
-                self.clients.window.note_session(now.since(since), now);
                 self.turn.answered(id.slot, OpCode::CREATE_SESSION, since, now);
             }
             self.set_wait(id.slot, Wait::For(Resource::TurnEnd));

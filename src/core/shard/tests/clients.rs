@@ -174,12 +174,12 @@ fn the_shards_of_a_server_have_one_share_together() {
 #[test]
 fn the_share_grows_with_the_distance() {
     for (shards, op) in [1, 8].into_iter().flat_map(|shards| [(shards, OpCode::SET_DATA), (shards, OpCode::MULTI)]) {
-        for (ms, expected) in [(1, 3), (400, 60)] {
+        for (ms, expected) in [(1, [3, 3, 3]), (400, [3, 12, 45])] {
             let rig = &mut Rig::shards(shards, &[1, 2], &Options::default())[0];
-            rig.write(0, 1);
-            rig.commit_after(ms, 1);
             (0..60).for_each(|_| rig.request(0, op, 100_000));
-            assert_eq!(rig.forwarded().len(), expected);
+            let first = rig.forwarded().len();
+            let second = rig.commit_after(ms, first);
+            assert_eq!([first, second, rig.commit_after(ms, second)], expected);
         }
     }
 }
@@ -190,8 +190,9 @@ fn a_flood_on_a_full_link_shrinks_its_share_until_commits_are_fast_again() {
     rig.write(0, 1);
     rig.commit_after(105, 1);
     rig.write(0, 1000);
-    let mut writes = rig.forwarded().len();
-    assert_eq!(writes, 1 + 11 * SHARE);
+    assert_eq!(rig.forwarded().len(), 1 + SHARE, "the link's capacity is still unknown");
+    let mut writes = (0..3).fold(1 + SHARE, |writes, _| rig.commit_after(105, writes));
+    assert_eq!(writes, 11 * SHARE);
     for _ in 0..50 {
         writes = rig.commit_after(500, writes);
         assert!(writes <= 1 + SHARE, "{writes}");
