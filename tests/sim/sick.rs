@@ -85,6 +85,7 @@ impl World {
         (self.plan.slow_per_mille, self.plan.loses_votes, self.plan.install_time) = (0, false, 0);
         self.plan.link_lag = usual.link_lag.min(5_000);
         self.clients.iter_mut().for_each(|client| client.is_retired = false);
+        let earlier_epoch = self.leader().map(|leader| self.servers[leader].current_epoch);
         self.run_until(u64::from(SYNC_LIMIT) * self.plan.tick(), |_| false);
         let is_healthy = |server: &usize| self.servers[*server].is_serving() && self.has_history(*server);
         let is_ready = voters.len() >= 3 && voters.iter().all(is_healthy);
@@ -93,7 +94,7 @@ impl World {
             self.stats.outlasted += 1;
             self.sicken(victim, sickness, FOR_GOOD);
             if victim == leader {
-                self.must_replace(leader, sickness);
+                self.must_replace(leader, sickness, earlier_epoch);
             }
             // That many writes use up the log space that the sick server has allocated.
             let writes = if sickness == Sickness::HungDisk { PROGRESS_WRITES_FULL } else { PROGRESS_WRITES };
@@ -103,7 +104,7 @@ impl World {
     }
 
     /// Checks that the followers leave a leader that has just fallen sick, and that they get another one.
-    fn must_replace(&mut self, leader: usize, sickness: Sickness) {
+    fn must_replace(&mut self, leader: usize, sickness: Sickness, earlier_epoch: Option<Epoch>) {
         let epoch = self.servers[leader].current_epoch;
         if sickness == Sickness::HungDisk {
             // A disk that has nothing to do does not hang.
@@ -113,7 +114,9 @@ impl World {
             };
             self.run_checking(PROGRESS_WITHIN, 0, |world| !is_idle(world));
         }
-        let bound = self.time_to_leave(sickness);
+        // Followers leave early only after the leader's first lease has allowed that. A new leader may have granted none.
+        let unleased = if earlier_epoch == Some(epoch) { 0 } else { u64::from(SYNC_LIMIT) * self.plan.tick() };
+        let bound = self.time_to_leave(sickness) + unleased;
         // Without failover, a deaf leader gives up together with its followers. Its votes can then win one election.
         let may_win = sickness == Sickness::Deaf && self.plan.failover_ms == 0;
         let lost = if may_win { u64::from(INIT_LIMIT + 1) * self.plan.tick() } else { 0 };

@@ -166,7 +166,9 @@ fn read_replica(
     options.notification_min_ms = settings.at_least(NOTIFICATION_MIN, 1).into();
     options.notification_max_ms = options.notification_min_ms.max(settings.at_least(NOTIFICATION_MAX, 1).into());
     // The key sets only the minimum. The server keeps far more, so that a learner that was away gets a diff.
-    options.history.count_min = settings.at_least(HISTORY_LEN, 500) as usize;
+    // Apache's default must not override the limit in bytes: 500 large values would fill a small server.
+    let count = settings.at_least(HISTORY_LEN, 500) as usize;
+    options.history.count_min = if count > 500 { count } else { 1 };
     options.history.count_max = options.history.count_max.max(options.history.count_min);
     Ok(())
 }

@@ -109,3 +109,18 @@ def test_watches_on_many_long_paths(server):
     client, paths = Client(server), [f"/{number:05000}" for number in range(3000)]
     assert {response.err for response in client.ask_all(Op.EXISTS, [path_watch(path, True) for path in paths])} == {NO_NODE}
     assert client.create(paths[-1]).err == OK and [event.path for event in client.events] == paths[-1:]
+
+
+@pytest.mark.full
+@pytest.mark.quiet
+@pytest.mark.parametrize("shards", [1, 8])
+def test_a_herd_writes_more_than_the_memory_through_a_follower(new_ensemble, shards):
+    """The history of recent writes has kept 500 values of any size, and that has ended the follower."""
+    ensemble = new_ensemble(config=CONFIG | {"zoo.shards": shards})
+    for member in ensemble.members.values():
+        member.launch = limit("DATA", 512 * MIB)
+    leader = ensemble.start()
+    follower = next(ensemble[identity] for identity in ensemble.ids if identity != leader)
+    ask_together(follower, 300, [(Op.SET_DATA, set_data_body("/", bytes(LARGE), -1))] * 2)
+    assert_nothing_refused(follower)
+    assert ensemble.wait_settled() == leader

@@ -342,10 +342,7 @@ fn complete_ensemble_configuration_is_loaded() {
     assert!(notices(&config).contains("peerType: ignored, this server's server.N line sets a different role"));
     let times = [peers.connect_timeout, peers.handshake_timeout, peers.dial_pause, peers.dial_budget];
     assert_eq!((times.map(|time| time.as_millis()), peers.bind_tries_max), ([5000, 15_000, 100, 30_000], 3));
-    assert_eq!(
-        (replica.notification_min_ms, replica.notification_max_ms, replica.history.count_min),
-        (200, 60_000, 500)
-    );
+    assert_eq!((replica.notification_min_ms, replica.notification_max_ms, replica.history.count_min), (200, 60_000, 1));
     assert!(config.server.shard.core.leader_serves && config.server.rules.may_start_empty && !peers.listen_on_all);
     let conf = config.server.shard.info.about.conf.member.as_ref().unwrap();
     assert_eq!((conf.quorum_port, conf.election_port, conf.init_limit), (2888, 3888, 10));
