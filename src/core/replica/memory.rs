@@ -73,6 +73,8 @@ impl MemoryReport {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_low: bool,
+    /// The largest size of the tree at any measurement, in bytes.
+    data_peak: u64,
     /// The total number of bytes that had been passed to the log when memory use was last measured.
     log_consumed: u64,
 }
@@ -99,6 +101,9 @@ impl Memory {
         let free = report.free();
         common.snapshots_mut().note_memory(data, free);
         let reserve = reserve(limit);
+        // The allocator misses most holes in pages that another thread has filled, and other threads load the tree.
+        self.data_peak = self.data_peak.max(data);
+        let report = MemoryReport { reusable: report.reusable.max(self.data_peak - data), ..report };
         let is_low = report.lacks(wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low));
         if is_low != self.is_low {
             if is_low {
