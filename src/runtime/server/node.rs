@@ -488,6 +488,7 @@ impl Server {
             shared: server.shared.clone(),
             log: senders.log.clone(),
             tick: options.shard.core.tick_period(),
+            container_interval: Duration::from_millis(options.replica.container_check_interval_ms),
             drain_timeout: options.shard.core.drain_timeout,
             recovery,
             ensemble,

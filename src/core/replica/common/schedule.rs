@@ -55,12 +55,14 @@ impl Schedule {
     /// If a check for removable container znodes is due, starts the next check interval and returns the maximum number
     /// of znodes to remove. Otherwise returns `None`.
     pub(crate) fn claim_container_check(&mut self, now: Instant) -> Option<usize> {
-        if now.since(self.containers_checked).as_millis() < u128::from(self.container_interval_ms) {
+        let (elapsed_ms, interval_ms) =
+            (now.since(self.containers_checked).as_millis(), u128::from(self.container_interval_ms));
+        if elapsed_ms < interval_ms {
             return None;
         }
         self.containers_checked = now;
-        // Scale the per-minute limit to the check interval.
-        let share = u64::from(self.containers_per_minute_max) * self.container_interval_ms / 60_000;
+        // Scale the per-minute limit to the time since the last check. A new leader's was long ago.
+        let share = u128::from(self.containers_per_minute_max) * elapsed_ms.min(interval_ms.max(60_000)) / 60_000;
         Some(usize::try_from(share.max(1)).unwrap_or(usize::MAX))
     }
 }

@@ -46,6 +46,8 @@ pub(super) struct Wiring {
     pub(super) log: Sender<LogCommand>,
     /// Maximum time between two ticks of the replica.
     pub(super) tick: Duration,
+    /// Containers are checked on ticks, so this interval limits that time too.
+    pub(super) container_interval: Duration,
     pub(super) drain_timeout: Duration,
     /// How long recovery took, for the operator.
     pub(super) recovery: Recovery,
@@ -165,6 +167,7 @@ impl Shutdown {
 impl EventLoop {
     fn new(replica: Replica, wiring: Wiring) -> Self {
         let tick = if wiring.ensemble.is_some() { wiring.tick.min(MEMBER_TICK) } else { wiring.tick };
+        let tick = tick.min(wiring.container_interval);
         let (client_ports, peers) = wiring
             .ensemble
             .map(|ensemble| {
