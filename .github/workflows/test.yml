@@ -1,4 +1,4 @@
-# Runs three groups of tests/run for each change, and the long tests and Miri every night.
+# Runs three groups of tests/run for each change, and the long tests, the applications and Miri every night.
 name: test
 
 on:
@@ -24,9 +24,9 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full"]' || '["short", "lint", "system"]') }}
+        group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full", "applications"]' || '["short", "lint", "system"]') }}
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ matrix.group == 'full' && 180 || 45 }}
+    timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications') && 180 || 45 }}
     container:
       # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
       image: rust:1.95-bookworm

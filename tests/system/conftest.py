@@ -75,6 +75,7 @@ NEEDS = {
         "install zookeeper and libslf4j-java",
         after=("java",),
     ),
+    "maven": Need(programs("mvn"), "install maven", after=("javac",)),
     "c_client": Need(files("/usr/lib/zookeeper/bin/cli_mt"), "install zookeeper-bin"),
     "curator": Need(files(*curator.JARS), "install libcurator-recipes-java", after=("apache", "javac")),
     "kazoo": Need(python("import kazoo, puresasl"), "run tests/system/lib/setup"),
@@ -137,7 +138,7 @@ def require(name):
 
 # --- groups --------------------------------------------------------------------------------------------
 
-GROUPS = ("short", "system", "full", "release")
+GROUPS = ("short", "system", "full", "release", "applications")
 # What a short test may need. None of it takes root to install.
 BASIC_NEEDS = {"kazoo", "io_uring", "two_cores"}
 

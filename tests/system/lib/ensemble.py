@@ -479,7 +479,7 @@ class Ensemble:
         self.members = {identity: self._member(identity, kind) for identity, kind in zip(self.ids, kinds)}
 
     def _member(self, identity, kind):
-        folder = os.path.join(self.folder, f"{identity}-{kind}-{self.generation[identity]}")
+        folder = os.path.join(self.folder, f"{identity}-{kind.partition('@')[0]}-{self.generation[identity]}")
         return Member(kind, identity, self, folder, self.data_folders.get(identity))
 
     def member_lines(self, own):

@@ -34,7 +34,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 from tests.system import ROOT
@@ -66,6 +66,7 @@ APACHE_MAIN = "org.apache.zookeeper.server.quorum.QuorumPeerMain"
 JVM_FLAGS = ["-Xmx512m", "-Xms64m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto"]
 # Keys that Apache knows only as Java system properties, under exactly these names.
 PROPERTY_ONLY = (
+    "java.security.auth.login.config",
     "jute.maxbuffer",
     "znode.container.checkIntervalMs",
     "znode.container.maxPerMinute",
@@ -452,6 +453,27 @@ def die_with_parent():
 def spawn_child(command, **options):
     """Like `subprocess.Popen`, but the child dies with this process."""
     return _spawner.submit(subprocess.Popen, command, preexec_fn=die_with_parent, **options).result()
+
+
+@contextmanager
+def private_network():
+    """Moves this thread, and all that it starts, into a network that has only loopback. All ports are free there."""
+    CLONE_NEWNET = 0x40000000
+    libc = ctypes.CDLL(None)
+
+    def enter(network):
+        assert libc.setns(network.fileno(), CLONE_NEWNET) == 0
+        assert _spawner.submit(libc.setns, network.fileno(), CLONE_NEWNET).result() == 0
+
+    with open("/proc/thread-self/ns/net") as outer:
+        assert libc.unshare(CLONE_NEWNET) == 0, "cannot create a network namespace"
+        try:
+            with open("/proc/thread-self/ns/net") as inner:
+                enter(inner)
+            subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+            yield
+        finally:
+            enter(outer)
 
 
 def _close_all():
