@@ -64,6 +64,7 @@ impl Reads {
             list_bytes_max: usize::MAX,
             multi_read: zoo_core::pipeline::read::MultiReadLimits::DEFAULT,
             keeper: zoo_core::pipeline::read::KeeperOffer::OFF,
+            zone: "",
             dialect: &Default::default(),
         };
         let (watches, out) = (&mut self.watches, &mut self.out);

@@ -55,6 +55,8 @@ pub struct Requester<'a> {
     pub multi_read: MultiReadLimits,
     /// The extensions that the server offers now.
     pub keeper: KeeperOffer,
+    /// The server's availability zone, or "" if it has none.
+    pub zone: &'a str,
     /// The dialect of the client's connection. A read changes it if it asks for the extensions.
     pub dialect: &'a Cell<Dialect>,
 }

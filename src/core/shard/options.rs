@@ -34,6 +34,8 @@ pub struct Options {
     pub multi_read: pipeline::read::MultiReadLimits,
     /// The extensions of ClickHouse Keeper. A member offers their writes only while its replica allows that.
     pub keeper: pipeline::read::KeeperOffer,
+    /// The availability zone that ClickHouse reads to prefer a near member, or "" (`zoo.availabilityZone`).
+    pub zone: String,
     /// A request that has waited longer than this fails with `THROTTLEDOP` (`throttled_op_wait_time`).
     pub throttled_op_wait: Option<Duration>,
     /// Limits the rate of connect requests (`connection_throttle_tokens`).
@@ -58,7 +60,7 @@ pub struct Options {
     /// How long closing a connection or stopping the server may take.
     pub drain_timeout: Duration,
     /// While several clients write, no further write of a client starts if this many bytes of its writes are unanswered
-    /// (`zoo.fairShare`). A write counts as at least [`WRITE_BYTES_MIN`]. The share grows if commits are slow.
+    /// (`zoo.fairShare`). A write counts as at least [`WRITE_BYTES_MIN`]. The share grows with the leader's distance.
     pub share_bytes: usize,
     /// The limits that apply from the start (`zoo.limit.N`).
     pub limits: Vec<Limit>,
@@ -107,6 +109,7 @@ impl Default for Options {
             read_bytes_at_once: 256 << 10,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,
             keeper: pipeline::read::KeeperOffer::new(&pipeline::Options::default(), FRAME_BYTES_MAX as u32),
+            zone: String::new(),
             throttled_op_wait: None,
             connection_throttle: None,
             hash_seed: 0,

@@ -23,6 +23,7 @@ declare! {
     MAX_BUFFER = key("jute.maxbuffer").or("1048575").bare_flag();
     WHITELIST = key("4lw.commands.whitelist").access();
     KEEPER_EXTENSIONS = key("zoo.keeperExtensions").or("true");
+    ZONE = key("zoo.availabilityZone");
 }
 
 /// Call this after `tree`, on which Keeper's feature flags depend.
@@ -47,6 +48,7 @@ pub(super) fn read(settings: &mut Settings, options: &mut Options) -> Result<(),
     options.shard.whitelist = Whitelist::parse(commands.as_deref(), settings.flag(READ_ONLY_MODE));
     options.pipeline.keeper_extensions = settings.boolean(KEEPER_EXTENSIONS)?;
     options.shard.core.keeper = KeeperOffer::new(&options.pipeline, request_len as u32);
+    options.shard.core.zone = settings.text(ZONE).map(|setting| setting.value).unwrap_or_default();
     Ok(())
 }
 

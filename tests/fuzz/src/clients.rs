@@ -317,6 +317,7 @@ impl World {
             list_bytes_max: usize::MAX,
             multi_read: pipeline::read::MultiReadLimits::DEFAULT,
             keeper: KeeperOffer::new(self.pipeline.options(), 0xf_ffff),
+            zone: "",
             dialect: &self.connections[slot].dialect,
         };
         let mut out = Vec::new();

@@ -1,20 +1,17 @@
 """ClickHouse's own client. The first run downloads 185 MB from PyPI into the test environment."""
 
 import contextlib
-import os
 import re
-import subprocess
-import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from tests.system import TEST_ENV
 from tests.system.admin.test_floods import KEYS as FLOOD_KEYS
 from tests.system.admin.test_floods import flooding
 from tests.system.keeper.clickhouse import ClickHouse, QueryFailed
+from tests.system.lib import pypi
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.compare import same_everywhere
@@ -33,13 +30,7 @@ MISUNDERSTOOD = re.compile("(?i)unimplemented|marshalling|bad_cast|unknown xid|l
 
 @pytest.fixture(scope="session")
 def library():
-    folder = f"{TEST_ENV}/chdb-{VERSION}"
-    if not os.path.isdir(folder):
-        # Its dependencies are only for data frames.
-        subprocess.run(
-            [sys.executable, "-m", "pip", "install", "--quiet", "--no-deps", "--target", folder, f"chdb-core=={VERSION}"], check=True
-        )
-    return folder
+    return pypi.install(f"chdb-core=={VERSION}", "--no-deps")  # its dependencies are only for data frames
 
 
 @pytest.fixture
@@ -130,6 +121,17 @@ def test_an_oversized_insert_loses_its_connection_as_with_apache(server, clickho
         house("INSERT INTO t SELECT number, 1 FROM numbers(50000) SETTINGS insert_keeper_max_retries = 0")
     house("INSERT INTO t SELECT number, 1 FROM numbers(5)")
     assert house("SELECT sum(v) FROM t") == "5"
+
+
+def test_it_detects_the_zone_of_each_member(new_ensemble, clickhouse):
+    """ClickHouse chooses its member by this list. chdb cannot show that choice: it ignores `placement`, so it has no zone itself."""
+    ensemble = new_ensemble()
+    ensemble[1].keys["zoo.availabilityZone"] = "east"
+    ensemble[3].keys["zoo.availabilityZone"] = "west"
+    ensemble.start()
+    log = clickhouse(ensemble.members.values(), availability_zone_autodetect=1).log()
+    assert re.findall(r"Updated availability zones: \[(.*)\]", log) == ["east, , west"]
+    assert "Failed to get availability zone" not in log
 
 
 @contextlib.contextmanager

@@ -96,6 +96,15 @@ def test_a_tree_that_was_copied_from_keeper_changes_no_flag(start_server, is_on)
     assert [copier.get(f"/keeper/{name}").data for name in ("max_request_size", "config")] == [b"0", b"mine"] and speaks_apache(copier)
 
 
+@pytest.mark.parametrize("zone, has_extensions", [("east", "true"), ("east", "false"), (None, "true")])
+def test_the_availability_zone_is_always_that_of_the_server(start_server, zone, has_extensions):
+    client = Client(start_server({"zoo.availabilityZone": zone, "zoo.keeperExtensions": has_extensions}))
+    path = "/keeper/availability_zone"
+    assert client.get(path)[:2] == ((OK, b"east") if zone else (NO_NODE, None))
+    assert client.create("/keeper").err == OK and client.create(path, b"copied").err == OK
+    assert client.get(path).data == (b"east" if zone else b"") and speaks_apache(client)
+
+
 def test_the_key_turns_everything_off(start_server):
     server = start_server({"zoo.keeperExtensions": "false"})
     client = Client(server)

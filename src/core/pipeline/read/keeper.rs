@@ -13,6 +13,7 @@ use crate::wire::keeper::{API_VERSION, FEATURE_FLAGS_PATH, Features};
 use crate::wire::stat::Stat;
 
 pub(super) const KEEPER_PREFIX: &str = "/keeper/";
+const ZONE_PATH: &str = "/keeper/availability_zone";
 
 /// The extensions that a server offers to its clients.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -65,11 +66,11 @@ pub enum Dialect {
 }
 
 impl Answer<'_> {
-    /// Answers `getData` for a znode that describes the extensions. Returns false if the tree must answer instead.
+    /// Answers `getData` for a znode that describes this server. Returns false if the tree must answer instead.
     #[cold]
     pub(super) fn get_keeper_znode(&self, path: &str, out: &mut Vec<u8>) -> bool {
         let offer = self.requester.keeper;
-        let flags = offer.features.to_bytes();
+        let (flags, zone) = (offer.features.to_bytes(), self.requester.zone);
         let (data, dialect): (&[u8], _) = match path {
             FEATURE_FLAGS_PATH if offer.is_off() => (&flags, Dialect::Apache),
             FEATURE_FLAGS_PATH if offer.features.contains(Features::WRITES) => (&flags, Dialect::KeeperWrites),
@@ -79,9 +80,11 @@ impl Answer<'_> {
             // No limit, as in Keeper. ClickHouse would fail a larger batch itself, keep its session, and repeat the
             // batch for ever. It sends smaller ones only after it has lost its connection.
             "/keeper/max_request_size" => (b"0", Dialect::Apache),
+            ZONE_PATH => (zone.as_bytes(), Dialect::Apache),
             _ => return false,
         };
-        if offer.is_off() && self.find(path).is_none() {
+        let is_unset = if path == ZONE_PATH { zone.is_empty() } else { offer.is_off() };
+        if is_unset && self.find(path).is_none() {
             return false;
         }
         self.requester.dialect.update(|before| before.max(dialect));

@@ -116,6 +116,7 @@ impl Bench {
                 list_bytes_max: usize::MAX,
                 multi_read: read::MultiReadLimits::DEFAULT,
                 keeper: read::KeeperOffer::OFF,
+                zone: "",
                 dialect: &Default::default(),
             };
             let options = &self.pipeline.options().auth;

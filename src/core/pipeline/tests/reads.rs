@@ -275,6 +275,7 @@ fn restore(bench: &mut Bench, request: &SetWatchesRequest<'_>) -> Vec<u8> {
         list_bytes_max: usize::MAX,
         multi_read: read::MultiReadLimits::DEFAULT,
         keeper: read::KeeperOffer::OFF,
+        zone: "",
         dialect: &Default::default(),
     };
     let options = auth::Options::default();

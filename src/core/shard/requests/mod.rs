@@ -242,7 +242,7 @@ impl Shard {
 /// `memory` is what the response may use. The connection comes in parts, so that the caller can write to its output.
 #[inline]
 fn requester<'a>(
-    options: &Options,
+    options: &'a Options,
     keeper: read::KeeperOffer,
     memory: usize,
     (slot, session, identities, dialect): (u32, SessionId, &'a Identities, &'a Cell<Dialect>),
@@ -254,6 +254,7 @@ fn requester<'a>(
         list_bytes_max: memory,
         multi_read: options.multi_read,
         keeper,
+        zone: &options.zone,
         dialect,
     }
 }
