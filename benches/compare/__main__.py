@@ -32,7 +32,7 @@ from benches.compare.lib.report import APACHE, BACKENDS, ETCD, OURS, Report
 from benches.compare.lib.sides import ROOT, One, in_turns, server_binary, wait_quiet
 from benches.compare.lib.workloads import WORKLOADS
 from tests.system.lib.ensemble import namespaces_permitted
-from tests.system.takeover.releases import NEWEST, fetch
+from tests.system.lib.releases import NEWEST, fetch
 
 OUT = Path(ROOT, "target", "compare")
 PARTS = ("one", "three", "fio")

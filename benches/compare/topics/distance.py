@@ -14,7 +14,7 @@ from tests.system.lib.bench import bench
 from tests.system.lib.client import OK, Client
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
 from tests.system.lib.frames import Op, set_data_body
-from tests.system.takeover.releases import NEWEST, fetch
+from tests.system.lib.releases import NEWEST, fetch
 
 ROUND_TRIPS_MS = (2, 80, 300)
 SIDES = {"zoo": "Ours", "apache": f"Apache {NEWEST}"}

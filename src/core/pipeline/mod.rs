@@ -150,7 +150,7 @@ impl Default for Options {
             txn_bytes_max: (2 << 20) - TXN_OVERHEAD_BYTES,
             session_timeout_min_ms: 4000,
             session_timeout_max_ms: 40_000,
-            container_never_used_max_ms: 0,
+            container_never_used_max_ms: 300_000,
             epoch_txns_max: u32::MAX,
         }
     }

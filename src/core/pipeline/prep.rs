@@ -225,7 +225,7 @@ impl<'p> Prep<'p> {
             children: parent.children + 1,
             ..parent.to_pending()
         });
-        self.check_limits(&path, 1, request.data.map_or(0, <[u8]>::len), 0)?;
+        self.check_limits(&path, 1, request.data, 0)?;
         let kind = match op {
             OpCode::CREATE_CONTAINER => CreateKind::Container,
             OpCode::CREATE_TTL => CreateKind::Ttl(request.ttl_ms),
@@ -307,7 +307,7 @@ impl<'p> Prep<'p> {
         let (present, data_len) = (znode.version, request.data.map_or(0, <[u8]>::len));
         let pending = self.pending.is_some().then(|| znode.to_pending());
         let data_len_before = znode.data_len;
-        self.check_limits(&request.path, 0, data_len, data_len_before)?;
+        self.check_limits(&request.path, 0, request.data, data_len_before)?;
         let version = next_version(present, request.version)?;
         if let Some(znode) = pending {
             self.set_pending(&request.path, Some(Pending { version, data_len, ..znode }));
@@ -390,8 +390,12 @@ impl<'p> Prep<'p> {
         err
     }
 
-    /// Checks that memory and quotas allow an additional znode or longer data.
-    fn check_limits(&self, path: &str, count: i64, len: usize, len_before: usize) -> Result<(), ErrorCode> {
+    /// Checks that memory and quotas allow an additional znode or this data.
+    fn check_limits(&self, path: &str, count: i64, data: Option<&[u8]>, len_before: usize) -> Result<(), ErrorCode> {
+        if !crate::tree::quota::accepts(path, data) {
+            return Err(ErrorCode::BAD_ARGUMENTS);
+        }
+        let len = data.map_or(0, <[u8]>::len);
         if self.refuses_growth && (count > 0 || len > len_before) {
             return Err(self.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR));
         }

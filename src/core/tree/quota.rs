@@ -21,6 +21,8 @@ pub const STATS_NAME: &str = "zookeeper_stats";
 /// limit is needed because a client can store much longer data in the znode.
 const TEXT_LEN_MAX: usize = 512;
 
+const SEPARATORS: [char; 2] = [',', ';'];
+
 /// The path of the znode that holds the limits for `path`.
 pub fn limits_path(path: &str) -> String {
     format!("{QUOTA_ROOT}{path}/{LIMITS_NAME}")
@@ -35,6 +37,25 @@ pub fn stats_path(path: &str) -> String {
 /// `quota_path` is strictly below [`QUOTA_ROOT`].
 pub(super) fn quota_subject(quota_path: &str) -> Option<&str> {
     quota_path.strip_prefix(QUOTA_ROOT).filter(|path| path.starts_with('/'))
+}
+
+/// Whether a client may store `data` at `path`. Since Apache 3.9.7, the two znodes of a quota accept only well-formed
+/// text, and the root can have no quota.
+pub fn accepts(path: &str, data: Option<&[u8]>) -> bool {
+    let Some((subject, LIMITS_NAME | STATS_NAME)) = quota_subject(path).and_then(|path| path.rsplit_once('/')) else {
+        return true;
+    };
+    let Some(text) = data.filter(|_| !subject.is_empty()).map(String::from_utf8_lossy) else { return false };
+    // As in Java's `split`, empty parts at the end do not count.
+    let text = text.trim_end_matches(SEPARATORS);
+    let mut pairs = text.split(SEPARATORS).filter(|pair| !pair.is_empty());
+    !text.starts_with(SEPARATORS) && pairs.all(|pair| parse_pair(pair.trim_end_matches('=')).is_some())
+}
+
+fn parse_pair(pair: &str) -> Option<(&str, i64)> {
+    let mut parts = pair.split('=');
+    let (name, value) = (parts.next().filter(|name| !name.is_empty())?, parts.next()?);
+    Some((name, if value.is_empty() { -1 } else { value.parse().ok()? }))
 }
 
 /// The limits of a quota, or its current usage. A quota znode stores them as `name=number` pairs. A missing number
@@ -60,24 +81,20 @@ impl<'a> StatsTrack<'a> {
         Self { count: Some(count), bytes: Some(bytes), ..Self::default() }
     }
 
-    /// Parses a quota's text, such as `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Clients can store any text
-    /// in a quota znode, so this function skips malformed pairs. Apache throws an exception for them.
+    /// Parses a quota's text, such as `count=4,bytes=5=;countHardLimit=10;byteHardLimit=10`. Older servers let clients store
+    /// any text in a quota znode, so this function skips malformed pairs.
     ///
     /// Every write in a subtree with a quota parses the text. To stay fast, this function reads only the first pairs of
     /// a very long text. It still finds the usage values (`count` and `bytes`), because Apache writes them first.
     pub fn parse(data: &'a [u8]) -> Self {
         let mut track = Self::default();
         let Ok(text) = std::str::from_utf8(first_pairs(data)) else { return track };
-        for pair in text.split([',', ';']) {
-            let mut parts = pair.split('=');
-            let (Some(name), Some(value)) = (parts.next(), parts.next()) else { continue };
-            let Ok(value) = (if value.is_empty() { Ok(-1) } else { value.parse() }) else { continue };
+        for (name, value) in text.split(SEPARATORS).filter_map(parse_pair) {
             match name {
                 "count" => track.count = Some(value),
                 "bytes" => track.bytes = Some(value),
                 "countHardLimit" => track.count_hard_limit = Some(value),
                 "byteHardLimit" => track.byte_hard_limit = Some(value),
-                "" => {}
                 name => _ = track.others.insert(name.into(), value),
             }
         }

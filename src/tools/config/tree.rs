@@ -13,7 +13,7 @@ declare! {
     CLOSE_SESSION_TXN = key("closeSessionTxn.enabled").or("true");
     CONTAINER_INTERVAL = key("znode.container.checkIntervalMs").or("60000").bare_flag();
     CONTAINER_RATE = key("znode.container.maxPerMinute").or("10000").bare_flag();
-    CONTAINER_UNUSED = key("znode.container.maxNeverUsedIntervalMs").or("0").bare_flag();
+    CONTAINER_UNUSED = key("znode.container.maxNeverUsedIntervalMs").or("300000").bare_flag();
 }
 
 pub(super) fn read(settings: &mut Settings, Options { pipeline, tree, replica, .. }: &mut Options) {

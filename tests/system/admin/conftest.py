@@ -1,11 +1,11 @@
 import pytest
 
 from tests.system.admin import oracle
+from tests.system.lib.releases import NEWEST, fetch
 from tests.system.lib.web import admin_keys
-from tests.system.takeover.releases import NEWEST, fetch
 
 
-@pytest.fixture(scope="module", params=["debian", pytest.param(NEWEST, marks=pytest.mark.full)])
+@pytest.fixture(scope="module", params=["debian", pytest.param(NEWEST, marks=[pytest.mark.full, pytest.mark.maven])])
 def release(request):
     """The Apache release to compare with."""
     return fetch(request.param)
@@ -16,7 +16,7 @@ def start_admin(start_server):
     """Like `start_server`, with an admin port. It runs our server, or this release of Apache's."""
 
     def start(config=(), release=None, **options):
-        server = start_server(admin_keys() | dict(config), f"apache@{oracle.class_path(release)}" if release else "zoo", **options)
+        server = start_server(admin_keys() | dict(config), release.kind if release else "zoo", **options)
         if release:
             oracle.wait_for_admin(server)
         return server

@@ -1,16 +1,9 @@
-"""Apache's AdminServer as the oracle, with Debian's Jetty and Jackson. Debian's 3.8.0 has no `snapshot` and `restore`."""
+"""Apache's AdminServer as the oracle. Debian's 3.8.0 has no `snapshot` and `restore`."""
 
 import contextlib
 
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, command
-from tests.system.takeover.apache import JARS
-
-JETTY = ["servlet-api", *(f"jetty9-{part}" for part in ["http", "io", "security", "server", "servlet", "util", "util-ajax"])]
-
-
-def class_path(release):
-    return ":".join([release.class_path, *(f"{JARS}/{jar}.jar" for jar in JETTY)])
 
 
 def has_backup_commands(release):
@@ -21,7 +14,7 @@ def add_admin_ports(ensemble, release=None):
     for member in ensemble.members.values():
         member.keys.update(admin_keys())
         if member.kind == "apache":
-            member.class_path = class_path(release)
+            member.class_path = release.class_path
     return ensemble
 
 

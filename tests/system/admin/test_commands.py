@@ -111,6 +111,9 @@ def explain(apache, ours):
                 del properties[key]
     elif ours["command"] == "environment" and "os.name" in ours:
         assert ours.pop("zoo.io") in ("io_uring", "epoll")
+        # We keep the names of 3.9.
+        for key in list(apache):
+            apache[key.replace("jvm.memory.", "os.memory.")] = apache.pop(key)
     elif ours["command"] == "last_snapshot" and "zxid" in ours:
         # Apache writes a snapshot at every start, and we do not.
         for response in apache, ours:
@@ -188,8 +191,10 @@ def compare_http(release, apache, ours):
     ]:
         if method == "POST" and not has_backup_commands(release):
             continue
+        if path == "//ruok" and release.version >= (3, 10):
+            continue  # its Jetty refuses empty segments
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        newer = b"limit|top|shed_connections" + (b"" if has_backup_commands(release) else b"|snapshot|restore")
+        newer = b"limit|top" + (b"" if release.version >= (3, 10) else b"|shed_connections|snapshot|restore")
         body = re.sub(rb'<a href="/commands/(%b)".*\n<br/>\n' % newer, b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)

@@ -34,7 +34,7 @@ SHAPES = {
     "getSummary ADVANCED": ("summary", False, LONG),
     "getSummarySet ADVANCED": ("summary", True, LONG),
 }
-# The families of Apache 3.9.5 that Debian's 3.8.0 lacks.
+# The families of Apache 3.9 that Debian's 3.8.0 lacks.
 LATER = {
     "restore_time": SHAPES["getSummary BASIC"],
     **{f"{command}_{event}_count": SHAPES["getCounter"] for command in ("snapshot", "restore") for event in ("error", "rate_limited")},
@@ -90,7 +90,7 @@ class Oracle:
 
     def __init__(self, release, folder):
         self.release = release
-        self.kind = f"apache@{self.release.class_path}:{folder}"
+        self.kind = f"{release.kind}:{folder}"
         source = os.path.join(os.path.dirname(__file__), "FamilyRecorder.java")
         subprocess.run(
             [
@@ -142,7 +142,7 @@ def apache_names(metrics):
 
 
 def differences(shapes, metrics):
-    names = apache_names(metrics)
+    names = apache_names(metrics) | (shapes.keys() & metrics.types.keys())
     found = [f"missing: {name} {shapes[name]}" for name in shapes.keys() - names]
     found += [f"unexpected: {name}" for name in names - shapes.keys()]
     for name in names & shapes.keys():

@@ -74,11 +74,11 @@ def names(count):
 QUOTA_TEXTS = {
     "names": ",".join(f"{name}=1" for name in names(130_000)),
     "one name": "count=1," * 120_000,
-    "digits": "count=" + "9" * 900_000,
-    "signs": "count=" + "-" * 900_000 + "1",
-    "separators": ",=" * 450_000,
-    "lines": "\n" * 900_000,
-    "letters": "x" * 900_000,
+    "digits": "count=" + "0" * 900_000,
+    "signs": "count=1" + "=" * 900_000,
+    "separators": ",;" * 450_000,
+    "lines": "\n" * 900_000 + "=1",
+    "letters": "x" * 900_000 + "=1",
 }
 
 
@@ -97,7 +97,7 @@ def test_quota_text(arena, kind):
     client = arena.client()
     quota = set_up_quota(client, f"/{kind}")
     for text in QUOTA_TEXTS.values():
-        assert client.set(f"{quota}/zookeeper_{kind}", text.encode()[:BIG]).err == OK
+        assert client.set(f"{quota}/zookeeper_{kind}", text.encode()).err == OK
         arena.check_latency(repeat(lambda: client.set(f"/{kind}/child", b"x"), 5))
     client.delete(f"{quota}/zookeeper_{kind}")
 
@@ -106,7 +106,7 @@ def test_quota_text_at_restart(arena):
     """The server starts after 5,000 writes below a quota with such a text. If each cost 25 ms, that would take minutes."""
     client = arena.client()
     quota = set_up_quota(client, "/restarted")
-    assert client.set(f"{quota}/zookeeper_stats", QUOTA_TEXTS["names"].encode()[:200_000]).err == OK
+    assert client.set(f"{quota}/zookeeper_stats", QUOTA_TEXTS["names"].encode()).err == OK
     with arena.without_victims():
         client.ask_all(Op.SET_DATA, [set_data_body("/restarted/child", b"x", -1)] * 5000)
         arena.server.kill()

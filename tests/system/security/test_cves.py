@@ -212,7 +212,8 @@ def test_cve_2026_100235_pipelined_writes_obey_the_new_acl(new_ensemble):
 def test_cve_2026_100300_malformed_quotas(start_admin):
     server = start_admin(KEYS | {"enforceQuota": "true"})
     client = Client(server)
-    texts = [None, b"", b"count", b"count=x,bytes=", b"=,=;", b"count=99999999999999999999,bytes=-9223372036854775808", b"\xff\x00"]
+    valid = [b"", b";,", b"count==1", b"count=9223372036854775807,bytes=-9223372036854775808"]
+    texts = [*valid, None, b"count", b"count=x,bytes=", b"=,=;", b"count=99999999999999999999,bytes=-9223372036854775808", b"\xff\x00"]
     names = ("zookeeper_limits", "zookeeper_stats")
     for number, text in enumerate(texts):
         quota = f"/zookeeper/quota/{number}"
@@ -228,7 +229,8 @@ def test_cve_2026_100300_malformed_quotas(start_admin):
             client.create(path, text)
             client.set(path, text)
             client.create(f"/{number}/child-", b"x", flags=2)
-        assert client.get(f"{quota}/{names[0]}").data == text
+        assert client.get(f"{quota}/{names[0]}").data == (text if text in valid else None)
+    assert not set(names) & set(client.children("/zookeeper/quota"))
     assert command(server, "monitor").status == 200
     server.kill()
     server.start()

@@ -5,6 +5,8 @@ import re
 from collections import namedtuple
 from pathlib import Path
 
+from tests.system.lib.releases import NEWEST
+
 Difference = namedtuple("Difference", "step field left right")
 Rule = namedtuple("Rule", "line scenarios patterns")
 
@@ -70,11 +72,12 @@ def accepted_rules():
             yield Rule(number, parts[0].split(), [re.compile(".*".join(map(re.escape, part.split("*"))), re.DOTALL) for part in parts[1:5]])
 
 
-def complaints(scenario, left, right):
+def complaints(scenario, left, right, is_newest):
     """Describes the differences that neither later.json nor accepted.txt explains, and the rules that match nothing."""
-    later = json.loads(LATER_FILE.read_text())["steps"].get(scenario, {})
-    rules = [rule for rule in accepted_rules() if scenario in rule.scenarios]
-    unused, lines = {rule.line for rule in rules}, []
+    later = {} if is_newest else json.loads(LATER_FILE.read_text())["steps"].get(scenario, {})
+    case = f"{scenario}@newest" if is_newest else scenario
+    rules = [rule for rule in accepted_rules() if scenario in rule.scenarios or case in rule.scenarios]
+    unused, lines = {rule.line for rule in rules if case in rule.scenarios}, []
     for difference, frames, _ in differences(left, right):
         step = difference.step
         if frames is not None and step in later and difference in step_differences(step, frames, later[step]):
@@ -100,4 +103,4 @@ def record_later(scenario, left, right):
         for name, steps in later["steps"].items()
         if steps
     ]
-    LATER_FILE.write_text(f'{{"release": {json.dumps(later["release"])}, "steps": {{\n' + ",\n".join(blocks) + "\n}}\n")
+    LATER_FILE.write_text(f'{{"release": {json.dumps(NEWEST)}, "steps": {{\n' + ",\n".join(blocks) + "\n}}\n")

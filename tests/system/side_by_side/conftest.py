@@ -4,8 +4,10 @@ A scenario is a test that takes `w`, a `World` (world.py). It asserts nothing it
 and fails if the two traces differ. `-vv -rP` prints the traces. The marker `config` selects one of configs.py.
 
 accepted.txt lists the accepted differences with their reasons. later.json holds the responses of a later Apache release
-where they differ from Debian's, and a field also passes if it matches that release. To update later.json, set
-ZOO_TEST_RECORD_LATER to the class path of that release, and run without `-n`.
+where they differ from Debian's, and a field also passes if it matches that release. To update later.json from the newest
+release, set ZOO_TEST_RECORD_LATER=1, and run with `-k debian` and without `-n`.
+
+`full` also runs each scenario against the newest release itself, without later.json.
 """
 
 import json
@@ -16,6 +18,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.lib.releases import NEWEST, fetch
 from tests.system.lib.servers import Server
 from tests.system.side_by_side.compare import complaints, record_later, summary
 from tests.system.side_by_side.configs import CONFIGS
@@ -31,17 +34,17 @@ class Servers:
     def __init__(self):
         self.stack, self.config, self.both = ExitStack(), None, []
 
-    def start(self, config, unused=False):
-        if config == self.config and not unused:
+    def start(self, kind, config, unused=False):
+        if (kind, config) == self.config and not unused:
             return
         self.close()
         # Two shards, to check the order between them.
         shards = {"zoo.shards": os.environ.get("ZOO_TEST_SHARDS", 2)}
-        other = Server(f"apache@{LATER}", CONFIGS[config]) if LATER else Server("zoo", CONFIGS[config] | shards)
-        self.both = [self.stack.enter_context(closing(server)) for server in (Server("apache", CONFIGS[config]), other)]
+        other = Server(fetch(NEWEST).kind, CONFIGS[config]) if LATER else Server("zoo", CONFIGS[config] | shards)
+        self.both = [self.stack.enter_context(closing(server)) for server in (Server(kind, CONFIGS[config]), other)]
         for server in self.both:
             server.start()
-        self.config = config
+        self.config = kind, config
 
     def close(self):
         self.stack.close()
@@ -54,16 +57,20 @@ def shared_servers():
         yield servers
 
 
-@pytest.fixture
+@pytest.fixture(params=["debian", pytest.param("newest", marks=[pytest.mark.full, pytest.mark.maven])])
 def w(request, shared_servers):
     """Holds the servers. `pytest_pyfunc_call` passes a `World` instead."""
     marker = config_of(request.node)
-    shared_servers.start(*marker.args, **marker.kwargs)
+    shared_servers.start(fetch(NEWEST).kind if is_newest(request.node) else "apache", *marker.args, **marker.kwargs)
     return shared_servers
 
 
 def config_of(item):
     return item.get_closest_marker("config", pytest.mark.config("base").mark)
+
+
+def is_newest(item):
+    return item.callspec.params["w"] == "newest"
 
 
 def is_scenario(item):
@@ -93,8 +100,8 @@ def pytest_itemcollected(item):
 
 
 def pytest_collection_modifyitems(items):
-    """Sorts the scenarios by configuration, to save restarts."""
-    by_config = iter(sorted(filter(is_scenario, items), key=lambda item: config_of(item).args))
+    """Sorts the scenarios by release and configuration, to save restarts."""
+    by_config = iter(sorted(filter(is_scenario, items), key=lambda item: (is_newest(item), config_of(item).args)))
     items[:] = [next(by_config) if is_scenario(item) else item for item in items]
 
 
@@ -109,8 +116,9 @@ def pytest_pyfunc_call(pyfuncitem):
     if pyfuncitem.config.get_verbosity() > 1:
         print(*(f"{step['step']}\n    {summary(step['frames'])}" for step in right), sep="\n")
     if LATER:
+        assert not is_newest(pyfuncitem), "record with `-k debian`"
         record_later(name, left, right)
-    elif lines := complaints(name, left, right):
+    elif lines := complaints(name, left, right, is_newest(pyfuncitem)):
         pytest.fail("\n".join(lines), pytrace=False)
     servers.config = config
     return True

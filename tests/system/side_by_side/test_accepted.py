@@ -7,5 +7,5 @@ from tests.system.side_by_side.compare import accepted_rules
 
 def test_accepted_rules_name_scenarios():
     for rule in accepted_rules():
-        for module, name in (scenario.split(".") for scenario in rule.scenarios):
+        for module, name in (scenario.removesuffix("@newest").split(".") for scenario in rule.scenarios):
             assert hasattr(importlib.import_module(f"tests.system.side_by_side.test_{module}"), f"test_{name}")

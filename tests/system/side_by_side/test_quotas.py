@@ -228,6 +228,24 @@ def test_both_hard(w):
 
 
 @pytest.mark.config("quota")
+def test_malformed_texts(w):
+    """Since 3.9.7, the server checks the text of quota znodes. Nothing is written under this quota, because 3.8.0 would parse it then."""
+    a = w.top()
+    quota = lay(w, a, w.root, limits(1, 1), limits(0, 0))
+    texts = b", ;; ,a=1 a=1,; a=1,;b=2 = =1 a a= a== a==x a=1=x a=+1 a=- a=1.0 a=9223372036854775807 a=9223372036854775808 \xff=1"
+    for text in None, b"", b"a= 1", *texts.split():
+        a.set(f"{quota}/zookeeper_limits", text)
+    a.set(f"{quota}/zookeeper_limits", b"bad", 999)
+    a.set(f"{quota}/zookeeper_stats", b"bad")
+    a.set(quota, b"bad")
+    a.create(f"{quota}/zookeeper_limits", b"bad")
+    a.delete(f"{quota}/zookeeper_limits")
+    a.create(f"{quota}/zookeeper_limits", b"bad")
+    a.delete(f"{quota}/zookeeper_limits")
+    a.delete(f"{quota}/zookeeper_stats")
+
+
+@pytest.mark.config("quota")
 def test_stats_as_limits(w):
     """A limits node without a stats node, and the other way round; deeper paths."""
     a = w.top()

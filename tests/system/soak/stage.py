@@ -8,10 +8,9 @@ from pathlib import Path
 
 from tests.system.backup.helpers import archiving
 from tests.system.ensemble.secured import Authority
-from tests.system.lib import curator, reconfig
+from tests.system.lib import curator, reconfig, releases
 from tests.system.lib.disks import mounted, temporary_folder
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
-from tests.system.takeover import releases
 
 MEMBERS, OBSERVER = (1, 2, 3, 4, 5, 6), 6
 # A restart would hide a leak, so these processes run from the start to the end.

@@ -115,6 +115,7 @@ def stage(cleanup, monkeypatch, caplog):
 @pytest.mark.openssl
 @pytest.mark.kazoo
 @pytest.mark.curator
+@pytest.mark.maven
 @pytest.mark.fault_injection
 @(pytest.mark.seccomp if IS_EPOLL else pytest.mark.io_uring)
 def test_soak(stage, output, cleanup, new_server, seed):

@@ -1,20 +1,20 @@
-"""Each test here runs with Debian's Apache ZooKeeper. Where releases differ, `full` adds those in releases.py."""
+"""Each test here runs with Debian's Apache ZooKeeper. Where releases differ, `full` adds those in lib/releases.py."""
 
 import os
 import random
 
 import pytest
 
-from tests.system.takeover.releases import NEWEST, SOURCES, fetch
+from tests.system.lib.releases import NEWEST, VERSIONS, fetch
 
 
 def case(name):
     # The tests of one release share its folders.
     marks = [pytest.mark.apache, pytest.mark.xdist_group(f"takeover_{name}")]
-    return pytest.param(name, marks=marks + [pytest.mark.full] * (name in SOURCES))
+    return pytest.param(name, marks=marks + [pytest.mark.full, pytest.mark.maven] * (name in VERSIONS))
 
 
-every_release = pytest.mark.parametrize("release", [case(name) for name in ("debian", *SOURCES)], indirect=True)
+every_release = pytest.mark.parametrize("release", [case(name) for name in ("debian", *VERSIONS)], indirect=True)
 also_newest_release = pytest.mark.parametrize("release", [case("debian"), case(NEWEST)], indirect=True)
 
 

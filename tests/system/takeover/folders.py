@@ -26,8 +26,9 @@ from tests.system.lib.frames import (
     set_acl_body,
     set_data_body,
 )
+from tests.system.lib.releases import version_of
 from tests.system.lib.wait import wait_for
-from tests.system.takeover.apache import START_SECONDS_MAX, spawned, version_of
+from tests.system.takeover.apache import START_SECONDS_MAX, spawned
 
 EPHEMERAL, SEQUENTIAL, CONTAINER, TTL, SEQUENTIAL_TTL = 1, 2, 4, 5, 6
 # The timeouts differ by far more than the time between two starts, so that a lost timeout is detected.

@@ -18,7 +18,7 @@ import pytest
 
 from tests.system.lib.disks import temporary_folder
 from tests.system.lib.frames import Op, set_data_body
-from tests.system.takeover.apache import version_of
+from tests.system.lib.releases import version_of
 from tests.system.takeover.conftest import also_newest_release, every_release
 from tests.system.takeover.folders import (
     FREQUENT_SNAPSHOTS,

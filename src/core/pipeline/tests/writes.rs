@@ -380,9 +380,11 @@ fn reconfig_is_disabled_by_default_and_unimplemented_when_standalone() {
 fn set_quota(bench: &mut Bench, limits: &str) {
     bench.create("/q", 0);
     bench.create("/zookeeper/quota/q", 0);
-    bench.create("/zookeeper/quota/q/zookeeper_limits", 0);
-    bench.set_data("/zookeeper/quota/q/zookeeper_limits", limits.as_bytes(), -1);
-    bench.create("/zookeeper/quota/q/zookeeper_stats", 0);
+    for (name, text) in [("limits", limits), ("stats", "")] {
+        let (path, data) = (format!("/zookeeper/quota/q/zookeeper_{name}").into(), Some(text.as_bytes()));
+        let request = CreateRequest { path, data, acl: AclList::OPEN, flags: 0, ttl_ms: -1 };
+        bench.send(OpCode::CREATE, |out| request.encode(OpCode::CREATE, out));
+    }
 }
 
 fn with_quota(limits: &str) -> Bench {

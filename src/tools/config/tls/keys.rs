@@ -22,6 +22,8 @@ pub(in crate::config) struct PortKeys {
     pub(super) context_supplier: Key,
     pub(super) auth_provider: Key,
     pub(super) reload: Key,
+    /// Apache 3.10's stores for only incoming or only outgoing connections.
+    pub(super) one_way_stores: [Key; 2],
 }
 
 macro_rules! store_keys {
@@ -58,6 +60,10 @@ macro_rules! port_keys {
             context_supplier: key(concat!($prefix, "context.supplier.class")).access(),
             auth_provider: key(concat!($prefix, "authProvider")).or("x509").access(),
             reload: $reload.or("false").protects(Protection::Reload),
+            one_way_stores: [
+                key(concat!($prefix, "server.trustStore.location")).access(),
+                key(concat!($prefix, "client.keyStore.location")).access(),
+            ],
         }
     };
 }
@@ -85,6 +91,7 @@ pub(in crate::config) fn keys() -> Vec<Key> {
     for port in [CLIENT, QUORUM] {
         stores.extend([port.key_store, port.trust_store]);
         all.extend([port.client_auth, port.crl, port.ocsp, port.context_supplier, port.auth_provider, port.reload]);
+        all.extend(port.one_way_stores);
     }
     for versions in [CLIENT.versions, QUORUM.versions, METRICS_VERSIONS] {
         all.extend([versions.protocol, versions.enabled_protocols, versions.suites]);
