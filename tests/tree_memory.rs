@@ -84,7 +84,13 @@ fn bytes_a_znode(siblings: usize) -> usize {
     }
     drop(versions);
     assert!(tree.reclaim(usize::MAX));
-    (ALLOCATED.load(Ordering::Relaxed) - before - payload) / ZNODES
+    let full = ALLOCATED.load(Ordering::Relaxed);
+    let version = tree.create_version();
+    drop(tree);
+    assert!(ALLOCATED.load(Ordering::Relaxed) < full + ZNODES, "dropping a tree takes memory for each znode");
+    drop(version);
+    assert!(ALLOCATED.load(Ordering::Relaxed) < before, "the last version does not free the tree");
+    (full - before - payload) / ZNODES
 }
 
 #[test]

@@ -8,6 +8,7 @@
 //!   tree consistent.
 //! - No record can cause a panic.
 
+use std::mem::take;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, Interner};
@@ -225,7 +226,7 @@ impl Tree {
 
     /// The numbers of TTL znodes that were created and deleted since the last call.
     pub fn take_ttl_counts(&mut self) -> (u64, u64) {
-        std::mem::take(&mut self.ttl_counts)
+        take(&mut self.ttl_counts)
     }
 
     /// The paths of all znodes with a TTL.
@@ -755,15 +756,17 @@ impl Tree {
 }
 
 impl Drop for Tree {
-    /// Frees the newest state. Versions that are still held keep their nodes.
+    /// Frees the tree. If versions are still held, the last of them does that.
     fn drop(&mut self) {
-        self.head.nodes.clear(&mut self.heap);
-        self.head.owners.clear(&mut self.heap);
-        self.head.containers.clear(&mut self.heap);
-        self.head.ttls.clear(&mut self.heap);
-        self.head.quotas.clear(&mut self.heap);
-        self.head.nearly_full.clear(&mut self.heap);
-        self.head.large.clear(&mut self.heap);
+        let View { nodes, owners, containers, ttls, quotas, nearly_full, large, .. } = &mut self.head;
+        let (mut nodes, mut owners, mut large) = (take(nodes), take(owners), take(large));
+        let mut lists = [containers, ttls, quotas, nearly_full].map(take);
+        self.heap.clear_when_unused(move |heap| {
+            nodes.clear(heap);
+            owners.clear(heap);
+            large.clear(heap);
+            lists.iter_mut().for_each(|list| list.clear(heap));
+        });
     }
 }
 

@@ -103,6 +103,8 @@ struct Pinned {
 #[derive(Default)]
 struct Graveyard {
     left: OnceLock<Vec<Node>>,
+    /// See [`Heap::clear_when_unused`].
+    clear: OnceLock<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 impl Drop for Graveyard {
@@ -111,6 +113,9 @@ impl Drop for Graveyard {
             // SAFETY: the heap and all pins are gone, because otherwise they would still keep this graveyard alive. The
             // node is in no version and in no other bag (garbage list).
             unsafe { node.free() };
+        }
+        if let Some(clear) = self.clear.take() {
+            clear();
         }
     }
 }
@@ -211,8 +216,8 @@ pub struct HeapStats {
 /// The writer's state for all maps that are versioned together: hash seed, current version number, live versions and
 /// retired nodes.
 ///
-/// Call [`Map::clear`](super::Map::clear) on every map before you drop the heap. Otherwise the nodes that are still in
-/// a map are leaked.
+/// Call [`Map::clear`](super::Map::clear) on every map before you drop the heap, or in
+/// [`Self::clear_when_unused`]. Otherwise the nodes that are still in a map are leaked.
 ///
 /// A `Pin` may outlive the heap, and still keeps the nodes of its version alive. Those nodes are freed when the last
 /// `Pin` is dropped.
@@ -237,6 +242,15 @@ impl Heap {
             graveyard: Arc::default(),
             stats: HeapStats::default(),
         }
+    }
+
+    /// Calls `clear` when this heap and all its pins are gone. It must own the maps, and clear them with the heap that
+    /// it gets. Clearing them now would need memory, to list each node that a reader still sees.
+    pub fn clear_when_unused(&mut self, clear: impl FnOnce(&mut Self) + Send + Sync + 'static) {
+        let mut unpinned = Self::new(self.seed);
+        (unpinned.current, unpinned.stats) = (self.current, self.stats);
+        let is_first = self.graveyard.clear.set(Box::new(move || clear(&mut unpinned))).is_ok();
+        assert!(is_first, "a heap's maps were given up twice");
     }
 
     /// The seed to give to [`Map::get`](super::Map::get).
