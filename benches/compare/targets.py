@@ -6,7 +6,7 @@
 
 A missed target is no error. The exit code is 1 if something could not be measured: a server died, a write was lost, or
 the machine lacks something. It needs root, 20 GiB of memory, and 80 GiB in ZOO_TEST_TMP (default: target/compare/data).
-Apache is Debian's release, unless ZOO_APACHE_CP names another class path. `regions` always runs the newest release.
+Apache is Debian's release, unless ZOO_APACHE_CP names another class path. Those of distance and applications run the newest release.
 """
 
 import argparse
@@ -22,10 +22,10 @@ from benches.compare.lib.begin import set_up
 from benches.compare.lib.figures import plain
 from benches.compare.lib.measurement import MET, MISSED, Run
 from benches.compare.lib.sides import server_binary
-from benches.compare.topics import backup, damage, distance, failover, floods, large_trees, matrix, scaling, sessions, writes
+from benches.compare.topics import applications, backup, damage, distance, failover, floods, large_trees, matrix, scaling, sessions, writes
 from tests.system.lib.servers import check_no_deaths
 
-TOPICS = (writes, large_trees, backup, damage, sessions, scaling, floods, failover, distance, matrix)
+TOPICS = (writes, large_trees, backup, damage, sessions, scaling, floods, failover, distance, matrix, applications)
 MEASUREMENTS = {each.__name__.replace("_", "-"): each for topic in TOPICS for each in topic.MEASUREMENTS}
 
 

@@ -6,6 +6,10 @@
 // the same links with rustdoc paths. It comes before the guide's text, and Markdown uses the first definition of a link.
 
 #[doc = include_str!("links.txt")]
+#[doc = include_str!("applications.md")]
+pub mod applications {}
+
+#[doc = include_str!("links.txt")]
 #[doc = include_str!("architecture.md")]
 pub mod architecture {}
 

@@ -88,7 +88,7 @@ persistence:
   storageClass: ""
 
 # The server takes its number of threads from a CPU limit, and rejects new data before it reaches the memory limit.
-# These defaults and the volume hold about a million small znodes. "Sizing" in the storage guide has the figures.
+# These defaults and the volume hold about half a million small znodes. "Sizing" in the storage guide has the figures.
 resources:
   requests: {cpu: 250m, memory: 512Mi}
   limits: {memory: 512Mi}
