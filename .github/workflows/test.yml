@@ -49,7 +49,9 @@ jobs:
         if: failure()
         with:
           name: logs-${{ matrix.group }}
-          path: target/test-logs
+          path: |
+            target/test-logs
+            /tmp/pytest-of-root/pytest-[0-9]*/*/*.log
       # The cache would keep only a part of the Python environment.
       - run: rm -rf target/test-env
 

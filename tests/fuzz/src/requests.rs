@@ -66,7 +66,8 @@ impl Script {
         ttl_ms: i64,
         acl: AclList<'_>,
     ) -> &mut Self {
-        let request = CreateRequest { path: path.into(), data: Some(b"data"), acl, flags, ttl_ms };
+        // A quota znode accepts this text too.
+        let request = CreateRequest { path: path.into(), data: Some(b"a=10"), acl, flags, ttl_ms };
         self.send(connection, op, |out| request.encode(op, out))
     }
 

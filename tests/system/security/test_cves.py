@@ -236,7 +236,7 @@ def test_cve_2026_100300_malformed_quotas(start_admin):
     server.start()
     restored(server, *snapshot(server))
     server.check_healthy()
-    assert all(Client(server).exists(f"/zookeeper/quota/{number}/{names[0]}") for number in range(len(texts)))
+    assert all(Client(server).exists(f"/zookeeper/quota/{number}/{names[0]}") for number in range(len(valid)))
 
 
 # The paths of the long chain have 400 MB, which the test writes and reads several times.
