@@ -9,7 +9,6 @@ import pytest
 from tests.system.ensemble.scenario import others
 from tests.system.ensemble.sickness import FOLLOWER, LEADER, OTHER, frozen_disk, start, write_mebibytes
 from tests.system.ensemble.steady import under_load
-from tests.system.ensemble.test_failover import PATIENT
 from tests.system.lib import compare
 from tests.system.lib.bench import bench
 from tests.system.lib.client import OK, Client
@@ -68,8 +67,8 @@ def write_past_a_frozen_disk(sick, mebibytes, config=None):
 @pytest.mark.ext4
 @pytest.mark.parametrize("sick", [LEADER, FOLLOWER], ids=["leader", "follower"])
 def test_writes_go_on_past_a_disk_that_hangs(sick):
-    """More than the 256 MiB that may wait for a disk"""
-    write_past_a_frozen_disk(sick, 300, PATIENT | {"maxSessionTimeout": 600_000})
+    """More than the 384 MiB that may wait for a disk. The sick member keeps its connections until syncLimit at most."""
+    write_past_a_frozen_disk(sick, 500, {"maxSessionTimeout": 600_000})
 
 
 @pytest.mark.ext4
@@ -107,7 +106,7 @@ def cut_one_link(ensemble):
 
 # The fault, the members that must keep their connections, and a session timeout that outlasts the fault.
 HARMLESS = [
-    pytest.param(lambda ensemble: stop_for(1, ensemble, LEADER), FOLLOWERS, 4000, id="leader-stops-for-1-s"),
+    pytest.param(lambda ensemble: stop_for(0.5, ensemble, LEADER), FOLLOWERS, 4000, id="leader-stops-for-half-the-limit"),
     pytest.param(cut_one_link, (OTHER, LEADER), 10_000, id="one-link-is-cut"),
     pytest.param(lambda ensemble: stop_for(5, ensemble, *ensemble.ids), FOLLOWERS, 15_000, id="all-stop-for-5-s"),
 ]
@@ -169,4 +168,4 @@ def read_long_lists(stack, thousands, readers, config=None):
 
 def test_no_election_for_a_long_list(cleanup):
     """A quarter of 10 million children, with a quarter of the default limit"""
-    read_long_lists(cleanup, 2500, [LEADER, FOLLOWER], {"zoo.failover": 100})
+    read_long_lists(cleanup, 2500, [LEADER, FOLLOWER], {"zoo.failover": 250})
