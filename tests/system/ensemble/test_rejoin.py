@@ -102,7 +102,8 @@ def test_a_long_diff_keeps_no_old_values(new_ensemble):
     leader = miss_writes(ensemble, 10_000)
     put(ensemble, leader, 8000, 2)
     assert returns_by(ensemble, 3) == "DIFF"
-    assert ensemble[3].memory("VmHWM") < 1.4 * 10_000 * VALUE_BYTES / MIB
+    # The leader shows what the allocator needs for this tree. The old values would add 0.8 times the data.
+    assert ensemble[3].memory("VmHWM") < ensemble[leader].memory() + 0.3 * 10_000 * VALUE_BYTES / MIB
     check_values(ensemble, 3, 8000, 2)
 
 
