@@ -157,6 +157,7 @@ def group_of(item):
 def pytest_addoption(parser):
     parser.addoption("--walk-steps", type=int, help="the length of the random walks in tests/system/ensemble/test_walk.py")
     parser.addoption("--group", action="append", choices=GROUPS, help="runs only this group of tests/run; may be repeated")
+    parser.addoption("--no-skips", action="store_true", help="fails each test that this machine cannot run")
 
 
 def pytest_configure(config):
@@ -212,8 +213,10 @@ def pytest_runtest_teardown():
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_makereport():
+def pytest_runtest_makereport(item):
     report = yield
+    if report.skipped and item.config.getoption("no_skips"):
+        report.outcome, report.longrepr = "failed", report.longrepr[2]
     if report.failed:
         report.sections += [(f"log of {server.name} at {server.address}", server.log_tail()) for server in servers.unclosed]
     return report
