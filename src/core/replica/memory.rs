@@ -73,8 +73,8 @@ impl MemoryReport {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_low: bool,
-    /// The largest size of the tree at any measurement, in bytes.
-    data_peak: u64,
+    /// The size of the tree and the used memory, in bytes, before the deletes whose memory has not come back.
+    before_deletes: (u64, u64),
     /// The total number of bytes that had been passed to the log when memory use was last measured.
     log_consumed: u64,
 }
@@ -91,6 +91,17 @@ impl Memory {
         common.space().consumed().abs_diff(self.log_consumed) >= CHECK_AFTER_BYTES
     }
 
+    /// By how much the tree has shrunk more than the used memory. The allocator misses most holes in pages that another
+    /// thread has filled, and other threads load the tree.
+    const fn holes(&mut self, data: u64, used: u64) -> u64 {
+        let (data_before, used_before) = self.before_deletes;
+        let holes = data_before.saturating_sub(data).saturating_sub(used_before.saturating_sub(used));
+        if holes == 0 {
+            self.before_deletes = (data, used);
+        }
+        holes
+    }
+
     /// Tells the pipeline to refuse writes that add data while free memory is low. Returns true if memory is almost
     /// exhausted, in which case a learner must leave the ensemble.
     pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport) -> bool {
@@ -101,9 +112,7 @@ impl Memory {
         let free = report.free();
         common.snapshots_mut().note_memory(data, free);
         let reserve = reserve(limit);
-        // The allocator misses most holes in pages that another thread has filled, and other threads load the tree.
-        self.data_peak = self.data_peak.max(data);
-        let report = MemoryReport { reusable: report.reusable.max(self.data_peak - data), ..report };
+        let report = MemoryReport { reusable: report.reusable.max(self.holes(data, used)), ..report };
         let is_low = report.lacks(wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low));
         if is_low != self.is_low {
             if is_low {

@@ -431,12 +431,19 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
 
     // Deleted znodes leave holes, even if the allocator reports none.
     create_at(&mut replica, GIB / 2);
-    assert_eq!(create_at(&mut replica, GIB / 5 * 4), [ErrorCode::SYSTEM_ERROR.0]);
+    create_at(&mut replica, GIB / 5 * 4);
+    assert_eq!(create_at(&mut replica, GIB / 10 * 7), [ErrorCode::SYSTEM_ERROR.0]);
     for xid in 100..130 {
         let mut body = Vec::new();
         PathVersionRequest { path: format!("/{xid}").into(), version: -1 }.encode(&mut body);
         write(&mut replica, at(1), session, xid, OpCode::DELETE, body);
     }
-    create_at(&mut replica, GIB / 5 * 4);
-    assert_eq!(create_at(&mut replica, GIB / 10 * 7), [0]);
+    create_at(&mut replica, GIB / 10 * 7);
+    assert_eq!(create_at(&mut replica, GIB / 100 * 76), [0]);
+    create_at(&mut replica, GIB / 2);
+    assert_eq!(
+        create_at(&mut replica, GIB / 100 * 76),
+        [ErrorCode::SYSTEM_ERROR.0],
+        "returned memory counts only once"
+    );
 }
