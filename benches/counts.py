@@ -131,7 +131,7 @@ def one_load(binary, name, kind, connections, outstanding, bursts):
     os.makedirs(os.path.join(ROOT, "target"), exist_ok=True)
     with (
         tempfile.TemporaryDirectory(dir=os.path.join(ROOT, "target"), prefix="counts-") as folder,
-        Server("zoo", {"maxClientCnxns": 0, "zoo.spin": 0}, folder=folder) as server,
+        Server("zoo", {"maxClientCnxns": 0}, folder=folder) as server,
     ):
         command = [
             binary,

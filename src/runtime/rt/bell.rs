@@ -79,7 +79,7 @@ impl Bell {
     }
 
     /// Whether [`Bell::take`] would return a slot.
-    pub(crate) fn is_signaled(&self) -> bool {
+    fn is_signaled(&self) -> bool {
         self.bits.load(Ordering::SeqCst) != 0
     }
 

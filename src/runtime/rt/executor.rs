@@ -54,8 +54,6 @@ const IO_MEMORY: usize = 64 * 1024;
 pub struct Options {
     /// The backend.
     pub io: Choice,
-    /// The longest time for which the executor polls before it sleeps (`spin.rs`). Use it only on an exclusive core.
-    pub spin: Duration,
     /// If glommio goes to sleep although tasks are ready, they are delayed by at most this long.
     pub tick: Duration,
     /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::request_time_slice`]).
@@ -124,7 +122,6 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             io: Choice::Auto,
-            spin: Duration::ZERO,
             tick: Duration::from_millis(50),
             alarm: None,
             is_pooled: false,
@@ -177,11 +174,11 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let Options { io, spin, tick, time_slice, alarm, is_pooled } = options;
+    let Options { io, tick, time_slice, alarm, is_pooled } = options;
     let (reactor, (worker, jobs)) = io.start(|backend| {
         let name = name.to_owned();
         let settings = Settings { backend, name, core, tick, time_slice };
-        let reactor = Reactor::new(io, backend, spin)?;
+        let reactor = Reactor::new(io, backend)?;
         let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
         Ok((reactor, idle.map_or_else(|| Worker::start(settings), Ok)?))
     })?;
@@ -713,12 +710,10 @@ mod tests {
     fn an_executor_runs_on_its_core_or_unpinned() {
         let all = limits::cores().expect("known");
         for (core, expected) in [(all[0], vec![all[0]]), (100_000, all)] {
-            for spin in [Duration::ZERO, Duration::from_micros(50)] {
-                let expected = expected.clone();
-                let check = move || async move { assert_eq!(limits::cores().expect("known"), expected) };
-                let handle = spawn("pinned", Some(core), Options { spin, ..Options::default() }, check);
-                handle.expect("starts").join().expect("no panic");
-            }
+            let expected = expected.clone();
+            let check = move || async move { assert_eq!(limits::cores().expect("known"), expected) };
+            let handle = spawn("pinned", Some(core), Options::default(), check);
+            handle.expect("starts").join().expect("no panic");
         }
     }
 

@@ -26,7 +26,6 @@ use thiserror::Error;
 
 use crate::rt::bell::Bell;
 use crate::rt::executor::{Local, signal_space};
-use crate::rt::spin;
 
 /// The error for an inbox that is closed and empty. An inbox closes when all senders are dropped, or when a sender
 /// closes it.
@@ -92,7 +91,6 @@ enum Owner {
 
 impl Shared {
     fn wake_receiver(&self) {
-        spin::note_message_sent();
         if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             match self.owner.get() {
                 Some(Owner::Slot { bell, slot }) => match Local::try_current() {

@@ -9,7 +9,6 @@
 //! | [`executor`] | one executor on a named thread; tasks, sleep, yield |
 //! | `reactor` | waits for an executor's sockets and timers, with io_uring or epoll |
 //! | `run_queue` | runs the tasks where glommio cannot start |
-//! | `spin` | polls before a thread sleeps, while that pays off |
 //! | `seccomp` | finds the optional system calls that would kill the process |
 //! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
@@ -70,7 +69,6 @@ mod seccomp;
 mod selftest;
 pub mod signal;
 pub mod socket;
-mod spin;
 pub mod temp_dir;
 pub mod tmpfs;
 pub mod workers;

@@ -96,7 +96,6 @@ use self::queue::{CALL_LEN_MAX, Queue};
 use crate::rt::bell::Bell;
 use crate::rt::inbox::Doorbell;
 use crate::rt::owner;
-use crate::rt::spin::Spin;
 
 /// The test file that is written, read back and removed at startup.
 const PROBE_FILE: &str = ".zoo-server.probe";
@@ -109,7 +108,6 @@ pub struct Ring {
     queue: Queue,
     /// The log folder, then the snapshot folder if it is separate.
     folders: Vec<LockedFolder>,
-    spin: Spin,
     files: BTreeMap<FileId, OpenFile>,
     next_file: u32,
     in_flight: [Option<InFlight>; UNDER_WAY_MAX],
@@ -184,7 +182,6 @@ impl Ring {
         let mut this = Self {
             queue: options.io.start(|backend| Queue::new(backend, &bell))?,
             folders,
-            spin: Spin::new(options.spin),
             files: BTreeMap::new(),
             next_file: 0,
             in_flight: [const { None }; UNDER_WAY_MAX],
@@ -722,9 +719,6 @@ impl Disk for Ring {
             let rung = self.bell.take() != 0;
             if rung || done.len() > before || !block {
                 return Ok(());
-            }
-            if self.spin.until(|| self.bell.is_signaled() || self.queue.has_outcome()) {
-                continue;
             }
             self.queue.sleep(&self.bell, None).map_err(|error| disk_error("wait", ".", 0, &error))?;
         }

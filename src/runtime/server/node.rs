@@ -365,7 +365,6 @@ fn spawn_executors(
     let cores = &options.cores;
     let executor_options = |time_slice| executor::Options {
         io: options.io,
-        spin: cores.spin,
         time_slice,
         alarm: Some(senders.alarm()),
         // Embedding and `restore` start servers repeatedly, and a dropped executor would leak a descriptor.

@@ -89,8 +89,7 @@ impl Options {
     pub fn in_folder(folder: &Path) -> Self {
         let hash_seed = process::random();
         let pipeline = pipeline::Options::default();
-        let cores =
-            Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false, spin: Duration::ZERO };
+        let cores = Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false };
         let info = ServerInfo {
             about: admin::status::About::default(),
             client_port: 0,
@@ -166,7 +165,7 @@ impl Options {
                 session_timeout_max_ms: self.pipeline.session_timeout_max_ms,
             },
             rules: self.rules,
-            ring: ring::Options { io: self.io, spin: self.cores.spin, ..ring::Options::default() },
+            ring: ring::Options { io: self.io, ..ring::Options::default() },
             fault: self.fault,
             recovery: recovery::Options {
                 tree: self.tree,
@@ -335,8 +334,6 @@ pub struct Cores {
     pub log: Option<usize>,
     /// Whether the replica runs on the first shard's thread, because they share a core or a small quota.
     pub replica_joins_shard: bool,
-    /// How long executors look for work before they sleep.
-    pub spin: Duration,
 }
 
 /// Options of a shard.

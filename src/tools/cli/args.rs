@@ -325,7 +325,6 @@ Some keys specific to this server, for zoo.cfg or -D (the configuration guide li
   zoo.shard.cores   their cores, as 2-7,9
   zoo.replica.core  core of the replica (the first; with 2 cores the second)
   zoo.log.core      core of the log (the first with up to 4 cores, else the second)
-  zoo.spin          the most microseconds that a thread polls for work before it sleeps
   zoo.io            auto, io_uring or epoll (auto: io_uring if it works)
   zoo.sessionPasswords=apache
                     use Apache's session passwords; set it before you go back to Apache's server

@@ -29,7 +29,6 @@
 //! much work per event loop iteration, so it sleeps twice as often.
 
 use std::path::Path;
-use std::time::Duration;
 
 use zoo_runtime::rt::backend::Choice;
 use zoo_runtime::server::options::{self, Options};
@@ -44,7 +43,6 @@ declare! {
     SHARD_CORES = key("zoo.shard.cores");
     REPLICA_CORE = key("zoo.replica.core");
     LOG_CORE = key("zoo.log.core");
-    SPIN = key("zoo.spin");
     IO = key("zoo.io").or("auto");
 }
 
@@ -57,14 +55,6 @@ const DEFAULT_SHARDS_MAX: usize = 8;
 
 /// On a machine with this many cores or fewer, the replica thread shares its core by default.
 const SHARED_CORES_MAX: usize = 4;
-
-/// The longest time for which a thread with its own core polls for work (spins) before it sleeps, in microseconds. It
-/// covers the sync of a fast disk, or the round trip to a nearby client. After a longer wait, a wake-up adds less than a
-/// tenth. `rt/spin.rs` decides when a thread spins.
-const SPIN_US_DEFAULT: u32 = 400;
-
-/// Maximum spin time in microseconds. Longer spins would keep a core busy on an idle server.
-const SPIN_US_MAX: usize = 10_000;
 
 /// The machine properties that determine the core layout.
 #[derive(Clone, Debug)]
@@ -97,9 +87,6 @@ struct Cores {
     replica: usize,
     /// The core of the log thread.
     log: usize,
-    /// How long the replica thread and the log thread poll for work before they sleep, in microseconds. 0 disables this
-    /// polling.
-    spin_us: u32,
     /// Whether the threads are bound to these cores. If not, the kernel places them.
     is_pinned: bool,
 }
@@ -111,7 +98,6 @@ struct CoreSettings {
     shard_cores: Option<Vec<usize>>,
     replica: Option<usize>,
     log: Option<usize>,
-    spin_us: Option<u32>,
     pin: Option<bool>,
 }
 
@@ -135,7 +121,6 @@ pub(super) fn read(
         replica: pinned(cores.replica),
         log: pinned(cores.log),
         replica_joins_shard: cores.shards.first() == Some(&cores.replica),
-        spin: Duration::from_micros(cores.spin_us.into()),
     };
     options.replica.shards = shards;
     options.recovery_threads = (shards + usize::from(cores.log != cores.replica)).clamp(1, 8);
@@ -166,8 +151,6 @@ impl Cores {
             shard_cores: settings.text(SHARD_CORES).map(list).transpose()?,
             replica: within(settings, REPLICA_CORE, [0, 4095], core)?,
             log: within(settings, LOG_CORE, [0, 4095], core)?,
-            spin_us: within(settings, SPIN, [0, SPIN_US_MAX], "use microseconds; 0 disables spinning")?
-                .map(|spin| spin as u32),
             pin: settings.choice(PIN, &[("auto", None), ("true", Some(true)), ("false", Some(false))])?.flatten(),
         };
         Self::choose(machine, (machine.core_of_disk)(log_folder), &core_settings).map_err(|error| {
@@ -200,9 +183,6 @@ impl Cores {
         }
         let uses_all = all.iter().all(|core| cores.shards.contains(core) || [cores.replica, cores.log].contains(core));
         cores.is_pinned = settings.pin.unwrap_or_else(|| settings.names_cores() || machine.is_exclusive && uses_all);
-        // Spinning takes time from the other users of a core, and uses up a quota.
-        let may_spin = cores.is_pinned && wanted == all.len();
-        cores.spin_us = settings.spin_us.unwrap_or(if may_spin { cores.spin_us } else { 0 });
         Ok(cores)
     }
 
@@ -236,7 +216,7 @@ impl Cores {
             // The log thread gets one of the two cores. The shard and the replica share the second core.
             let log = settings.log.map_or(Ok(*first), |core| check(LOG_CORE.name, core))?;
             let other = if log == *first { *second } else { *first };
-            return Ok(Self { shards: vec![other], replica: other, log, spin_us: SPIN_US_DEFAULT, is_pinned: true });
+            return Ok(Self { shards: vec![other], replica: other, log, is_pinned: true });
         }
         // The log thread waits for disk I/O. So if it does not share a core with the replica, put it on the core that
         // receives the disk's interrupts.
@@ -269,11 +249,7 @@ impl Cores {
         }
         let count = settings.shards.unwrap_or(count).min(SHARDS_MAX);
         let shards: Vec<_> = pool.iter().copied().cycle().take(count).collect();
-        // By default, threads spin only if the replica and the log thread each have a core of their own. On a shared
-        // core, spinning would take time from threads that have work.
-        let have_their_own = replica != log && !shards.contains(&replica) && !shards.contains(&log);
-        let spin_us = if have_their_own && !shared { SPIN_US_DEFAULT } else { 0 };
-        Ok(Self { shards, replica, log, spin_us, is_pinned: true })
+        Ok(Self { shards, replica, log, is_pinned: true })
     }
 }
 
@@ -315,34 +291,31 @@ mod tests {
         Cores::choose(&Machine::with_cores(available), None, &settings).unwrap()
     }
 
-    fn pinned(shards: &[usize], replica: usize, log: usize, spin_us: u32) -> Cores {
-        Cores { shards: shards.to_vec(), replica, log, spin_us, is_pinned: true }
+    fn pinned(shards: &[usize], replica: usize, log: usize) -> Cores {
+        Cores { shards: shards.to_vec(), replica, log, is_pinned: true }
     }
 
-    /// The number of shards, whether the threads are pinned, and their spin time.
-    fn on_shared_cores(count: usize, quota: Option<usize>, settings: CoreSettings) -> (usize, bool, u32) {
+    /// The number of shards, and whether the threads are pinned.
+    fn on_shared_cores(count: usize, quota: Option<usize>, settings: CoreSettings) -> (usize, bool) {
         let machine = Machine { quota, is_exclusive: false, ..Machine::with_cores((0..count).collect::<Vec<_>>()) };
         let cores = Cores::choose(&machine, None, &settings).unwrap();
-        (cores.shards.len(), cores.is_pinned, cores.spin_us)
+        (cores.shards.len(), cores.is_pinned)
     }
 
     #[test]
     fn a_quota_sets_the_number_of_threads_and_shared_cores_are_not_pinned() {
         for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 3), (Some(6), 4), (Some(100), 8), (None, 8)] {
-            assert_eq!(on_shared_cores(64, quota, CoreSettings::default()), (shards, false, 0), "{quota:?}");
+            assert_eq!(on_shared_cores(64, quota, CoreSettings::default()), (shards, false), "{quota:?}");
         }
-        assert_eq!(on_shared_cores(2, Some(8), CoreSettings::default()), (1, false, 0));
-        assert_eq!(
-            on_shared_cores(64, Some(1), CoreSettings { shards: Some(20), ..Default::default() }),
-            (20, false, 0)
-        );
+        assert_eq!(on_shared_cores(2, Some(8), CoreSettings::default()), (1, false));
+        assert_eq!(on_shared_cores(64, Some(1), CoreSettings { shards: Some(20), ..Default::default() }), (20, false));
     }
 
     #[test]
     fn threads_are_pinned_on_request() {
         let pin = |pin| CoreSettings { pin: Some(pin), ..Default::default() };
-        assert_eq!(on_shared_cores(6, None, pin(true)), (4, true, SPIN_US_DEFAULT));
-        assert_eq!(on_shared_cores(64, Some(2), CoreSettings { log: Some(40), ..Default::default() }), (1, true, 0));
+        assert_eq!(on_shared_cores(6, None, pin(true)), (4, true));
+        assert_eq!(on_shared_cores(64, Some(2), CoreSettings { log: Some(40), ..Default::default() }), (1, true));
         assert!(!lay_out(&[0, 1], pin(false)).is_pinned);
         let contradictory = CoreSettings { log: Some(0), ..pin(false) };
         assert!(Cores::choose(&Machine::with_cores([0]), None, &contradictory).is_err());
@@ -351,53 +324,47 @@ mod tests {
     #[test]
     fn defaults_follow_the_number_of_cores() {
         let cores = |n: usize| lay_out(&(0..n).collect::<Vec<_>>(), CoreSettings::default());
-        assert_eq!(cores(1), pinned(&[0], 0, 0, 0));
-        assert_eq!(cores(2), pinned(&[1], 1, 0, SPIN_US_DEFAULT));
+        assert_eq!(cores(1), pinned(&[0], 0, 0));
+        assert_eq!(cores(2), pinned(&[1], 1, 0));
         let moved = lay_out(&[0, 1], CoreSettings { log: Some(1), ..Default::default() });
-        assert_eq!(moved, pinned(&[0], 0, 1, SPIN_US_DEFAULT), "the other core is not left idle");
+        assert_eq!(moved, pinned(&[0], 0, 1), "the other core is not left idle");
         let two = lay_out(&[0, 1], CoreSettings { shards: Some(2), ..Default::default() });
         assert_eq!(two.shards, [0, 1], "the first shard shares the replica's core");
-        assert_eq!(cores(3), pinned(&[1, 2], 0, 0, 0));
-        assert_eq!(cores(4), pinned(&[1, 2, 3], 0, 0, 0));
-        assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1, SPIN_US_DEFAULT));
+        assert_eq!(cores(3), pinned(&[1, 2], 0, 0));
+        assert_eq!(cores(4), pinned(&[1, 2, 3], 0, 0));
+        assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1));
         assert!(cores(DEFAULT_SHARDS_MAX + 2).is_pinned);
         let large = cores(300);
-        assert_eq!((large.shards.len(), large.is_pinned, large.spin_us), (DEFAULT_SHARDS_MAX, false, 0));
+        assert_eq!((large.shards.len(), large.is_pinned), (DEFAULT_SHARDS_MAX, false));
     }
 
     #[test]
     fn log_thread_runs_on_the_core_that_handles_disk_interrupts() {
         let cores =
             |n: usize, disk| Cores::lay_out(&(0..n).collect::<Vec<_>>(), Some(disk), &CoreSettings::default()).unwrap();
-        assert_eq!(cores(1, 0), pinned(&[0], 0, 0, 0));
-        assert_eq!(cores(2, 1), pinned(&[0], 0, 1, SPIN_US_DEFAULT));
-        assert_eq!(cores(4, 2), pinned(&[0, 1, 3], 2, 2, 0));
-        assert_eq!(cores(6, 3), pinned(&[1, 2, 4, 5], 0, 3, SPIN_US_DEFAULT));
-        assert_eq!(cores(2, 7), pinned(&[1], 1, 0, SPIN_US_DEFAULT), "unavailable disk core");
+        assert_eq!(cores(1, 0), pinned(&[0], 0, 0));
+        assert_eq!(cores(2, 1), pinned(&[0], 0, 1));
+        assert_eq!(cores(4, 2), pinned(&[0, 1, 3], 2, 2));
+        assert_eq!(cores(6, 3), pinned(&[1, 2, 4, 5], 0, 3));
+        assert_eq!(cores(2, 7), pinned(&[1], 1, 0), "unavailable disk core");
         let set = CoreSettings { shards: Some(2), replica: Some(0), log: Some(1), ..Default::default() };
         assert_eq!(
             Cores::lay_out(&[0, 1], Some(1), &set).unwrap(),
-            pinned(&[1, 0], 0, 1, 0),
+            pinned(&[1, 0], 0, 1),
             "explicit settings take precedence"
         );
     }
 
     #[test]
     fn everything_can_be_set() {
-        let settings = CoreSettings {
-            shards: Some(4),
-            shard_cores: Some(vec![5, 6]),
-            replica: Some(7),
-            log: Some(5),
-            spin_us: Some(0),
-            pin: None,
-        };
+        let settings =
+            CoreSettings { shards: Some(4), shard_cores: Some(vec![5, 6]), replica: Some(7), log: Some(5), pin: None };
         let cores = lay_out(&[4, 5, 6, 7, 8], settings);
-        assert_eq!(cores, pinned(&[5, 6, 5, 6], 7, 5, 0));
+        assert_eq!(cores, pinned(&[5, 6, 5, 6], 7, 5));
         let moved = lay_out(&[0, 1, 2, 3, 4, 5], CoreSettings { replica: Some(1), ..Default::default() });
-        assert_eq!(moved, pinned(&[0, 2, 3, 4, 5], 1, 1, 0), "they share a core");
+        assert_eq!(moved, pinned(&[0, 2, 3, 4, 5], 1, 1), "they share a core");
         let apart = lay_out(&[0, 1, 2, 3, 4, 5], CoreSettings { replica: Some(1), log: Some(0), ..Default::default() });
-        assert_eq!(apart, pinned(&[2, 3, 4, 5], 1, 0, SPIN_US_DEFAULT));
+        assert_eq!(apart, pinned(&[2, 3, 4, 5], 1, 0));
     }
 
     #[test]

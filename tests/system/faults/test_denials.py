@@ -91,7 +91,7 @@ def test_optimizations_denied(error, backend, keys):
         "mlockall",
     )
     launch = [word for call in calls for word in ("--refuse", call, error)]
-    with serving(launch, backend, PINNED | keys | {"zoo.spin": 50}) as server:
+    with serving(launch, backend, PINNED | keys) as server:
         assert server.log().count("cannot pin threads") == 1
 
 

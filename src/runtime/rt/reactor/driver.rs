@@ -39,8 +39,8 @@ pub(super) trait Driver: Send {
     /// Wakes the task when a write that has found no space may succeed.
     fn wake_writer(&mut self, key: usize, waker: &Waker);
 
-    /// Waits for events, and wakes their tasks. Returns whether there was any. Does not sleep if `deadline` has passed.
-    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<bool>;
+    /// Waits for events, and wakes their tasks. Does not sleep if `deadline` has passed.
+    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()>;
 
     /// Wakes the tasks of all sockets that were ready at the last wait, if that has left some for the next.
     fn catch_up(&mut self) -> io::Result<()> {

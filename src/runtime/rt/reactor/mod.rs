@@ -8,12 +8,10 @@
 //! | this file | the turn, the timers and the sockets as tasks see them |
 //! | `driver` | the interface of `epoll` and `uring` |
 //! | `batch` | the writes that `uring` sends together |
-//! | `crowd` | when `uring` waits for several requests |
 //! | `ring`, `buffers` | the memory that `uring` shares with the kernel |
 
 mod batch;
 mod buffers;
-mod crowd;
 mod driver;
 mod epoll;
 mod ring;
@@ -36,7 +34,6 @@ use socket2::{Domain, Protocol, SockRef, Type};
 
 use crate::rt::backend::{Backend, Choice};
 use crate::rt::bell::Bell;
-use crate::rt::spin::Spin;
 use driver::Driver;
 pub use driver::Lease;
 use epoll::Epoll;
@@ -62,7 +59,6 @@ fn with_driver<T>(run: impl FnOnce(&mut dyn Driver) -> T) -> T {
 
 pub(super) struct Reactor {
     bell: Arc<Bell>,
-    spin: RefCell<Spin>,
     driver: RefCell<Box<dyn Driver>>,
     /// The key is the deadline and a serial number.
     timers: RefCell<BTreeMap<(Instant, u64), Waker>>,
@@ -70,15 +66,14 @@ pub(super) struct Reactor {
 }
 
 impl Reactor {
-    /// The reactor of an executor that `io` starts on `backend`. It polls for at most `spin` before it sleeps.
-    pub(super) fn new(io: Choice, backend: Backend, spin: Duration) -> io::Result<Self> {
+    /// The reactor of an executor that `io` starts on `backend`.
+    pub(super) fn new(io: Choice, backend: Backend) -> io::Result<Self> {
         let bell = Bell::new()?;
         let driver: Box<dyn Driver> = match (backend == Backend::Uring).then(|| open_ring(io)).flatten() {
             Some(ring) => Box::new(Uring::new(ring, Arc::clone(&bell))),
             None => Box::new(Epoll::new(&bell)?),
         };
-        let (spin, driver) = (Spin::new(spin).into(), driver.into());
-        Ok(Self { bell, spin, driver, timers: RefCell::default(), next_serial: Cell::new(0) })
+        Ok(Self { bell, driver: driver.into(), timers: RefCell::default(), next_serial: Cell::new(0) })
     }
 
     /// Makes this the reactor of the current thread. Returns the bell that ends a [`wait`].
@@ -98,27 +93,12 @@ impl Reactor {
         self.next_serial.replace(self.next_serial.get() + 1)
     }
 
-    /// Polls the sockets at least once. The bell is armed only for the sleep, so signaling a busy or spinning executor
-    /// takes no system call.
-    fn poll(&self, driver: &mut dyn Driver, deadline: Option<Instant>) -> io::Result<bool> {
-        let mut polled = Ok(false);
-        let has_work = || {
-            let now = Instant::now();
-            polled = driver.wait(Some(now));
-            !matches!(polled, Ok(false)) || self.bell.is_signaled() || deadline.is_some_and(|deadline| deadline <= now)
-        };
-        if self.spin.borrow_mut().until(has_work) {
-            return polled;
-        }
-        let waited = driver.wait(if self.bell.arm() { deadline } else { Some(Instant::now()) });
-        self.bell.disarm();
-        waited
-    }
-
     fn turn(&self) -> io::Result<()> {
         let (driver, mut timers) = (&mut **self.driver.borrow_mut(), self.timers.borrow_mut());
         let deadline = timers.first_key_value().map(|((deadline, _), _)| *deadline);
-        self.poll(driver, deadline)?;
+        // The bell is armed only for the sleep, so signaling a busy executor takes no system call.
+        driver.wait(if self.bell.arm() { deadline } else { Some(Instant::now()) })?;
+        self.bell.disarm();
         let now = Instant::now();
         if deadline.is_some_and(|deadline| deadline <= now) {
             driver.catch_up()?;

@@ -162,20 +162,9 @@ impl Ring {
         match limit {
             Some(Duration::ZERO) if !self.has_work() => Ok(()),
             Some(Duration::ZERO) => self.enter(EnterFlags::GETEVENTS, 0, None),
-            _ => self.sleep(1, limit),
+            _ if self.sleeps_idle() => self.enter(EnterFlags::GETEVENTS | EnterFlags::NO_IOWAIT, 1, limit),
+            _ => self.enter(EnterFlags::GETEVENTS, 1, limit),
         }
-    }
-
-    /// Like [`Self::wait`], but waits for `count` completions beyond one for each new operation. Those are mostly sends,
-    /// which complete at once.
-    pub(super) fn gather(&mut self, count: u32, limit: Duration) -> io::Result<()> {
-        let new = self.uring.submission().len() as u32;
-        self.sleep(new + count, Some(limit))
-    }
-
-    fn sleep(&mut self, completions: u32, limit: Option<Duration>) -> io::Result<()> {
-        let idle = if self.sleeps_idle() { EnterFlags::NO_IOWAIT } else { EnterFlags::empty() };
-        self.enter(EnterFlags::GETEVENTS | idle, completions, limit)
     }
 
     fn enter(&mut self, flags: EnterFlags, completions: u32, limit: Option<Duration>) -> io::Result<()> {

@@ -18,7 +18,6 @@ use slab::Slab;
 
 use super::batch::Batch;
 use super::buffers::{BUFFERS, Chain, Filled};
-use super::crowd::{Crowd, GATHER_MAX, GATHERED};
 use super::driver::{Driver, Lease, try_read, wake};
 use super::ring::{Completion, Kind, Ring};
 use crate::rt::bell::Bell;
@@ -38,7 +37,6 @@ pub(super) struct Uring {
     batch: Batch,
     /// The sockets that have reached [`HELD_MAX`] since the last wait.
     holding: Vec<usize>,
-    crowd: Crowd,
 }
 
 struct Socket {
@@ -101,14 +99,7 @@ impl Socket {
 
 impl Uring {
     pub(super) fn new(ring: Ring, bell: Arc<Bell>) -> Self {
-        Self {
-            ring,
-            bell,
-            sockets: Slab::new(),
-            batch: Batch::default(),
-            holding: Vec::new(),
-            crowd: Crowd::new(Instant::now()),
-        }
+        Self { ring, bell, sockets: Slab::new(), batch: Batch::default(), holding: Vec::new() }
     }
 
     /// Passes the batch to the ring, unless its lease has ended.
@@ -151,29 +142,24 @@ impl Uring {
                     self.release_if_removed(key);
                 }
                 Completion::Bell { is_over: true } => self.ring.watch_bell(self.bell.event_fd().as_raw_fd()),
-                Completion::Bell { is_over: false } => self.crowd.note_bell(),
-                Completion::Canceled => {}
+                Completion::Bell { is_over: false } | Completion::Canceled => {}
             }
         }
         count
     }
 
-    /// Handles further events without a sleep, until `count` is reached. Returns their number.
-    fn complete_up_to(&mut self, count: usize) -> io::Result<usize> {
-        // An empty wait is no event, or a stale flag of the kernel would keep a spinning executor awake.
-        let (mut done, mut empty) = (0, 0);
-        while done + empty < count && self.ring.has_work() {
+    /// Handles further events without a sleep, until `count` is reached.
+    fn complete_up_to(&mut self, count: usize) -> io::Result<()> {
+        let mut done = 0;
+        while done < count && self.ring.has_work() {
             self.ring.wait(Some(Duration::ZERO))?;
-            match self.complete_all() {
-                0 => empty += 1,
-                events => done += events,
-            }
+            // An empty wait counts too, because the kernel's flag may be stale.
+            done += self.complete_all().max(1);
         }
-        Ok(done)
+        Ok(())
     }
 
     fn on_input(&mut self, key: usize, filled: Option<Filled>, end: Option<i32>) {
-        self.crowd.note_input(key);
         let socket = &mut self.sockets[key];
         if let Some(filled) = filled {
             self.ring.buffers_mut().append(&mut socket.received, filled);
@@ -318,30 +304,24 @@ impl Driver for Uring {
         }
     }
 
-    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
+    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()> {
         for key in self.holding.drain(..) {
             let is_holding = |socket: &Socket| socket.input == Input::Awaited && socket.received.count() >= HELD_MAX;
             if self.sockets.get(key).is_some_and(is_holding) {
                 self.ring.cancel(key, Kind::Input, 0);
             }
         }
-        let now = Instant::now();
-        let gathers = self.crowd.is_dense(now) && deadline.is_none_or(|deadline| deadline >= now + GATHER_MAX);
-        let has_woken = !gathers && self.send_if_alone();
+        let limit = deadline.map(|deadline| deadline.saturating_duration_since(Instant::now()));
+        let has_woken = self.send_if_alone();
         self.start_sends();
-        if gathers {
-            self.ring.gather(GATHERED, GATHER_MAX)?;
-        } else {
-            let deadline = if has_woken { Some(now) } else { deadline };
-            self.ring.wait(deadline.map(|deadline| deadline.saturating_duration_since(Instant::now())))?;
-        }
-        let count = self.complete_all();
-        Ok(count + self.complete_up_to(TURN_EVENTS)? > 0 || has_woken)
+        self.ring.wait(if has_woken { Some(Duration::ZERO) } else { limit })?;
+        self.complete_all();
+        self.complete_up_to(TURN_EVENTS)
     }
 
     fn catch_up(&mut self) -> io::Result<()> {
         // The kernel handles events in order. Each socket fills buffers, and has at most three other completions.
-        self.complete_up_to(BUFFERS + 3 * self.sockets.len()).map(drop)
+        self.complete_up_to(BUFFERS + 3 * self.sockets.len())
     }
 
     fn received_len(&self, key: usize) -> usize {

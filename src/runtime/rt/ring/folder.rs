@@ -33,9 +33,6 @@ pub struct Options {
     pub direct: bool,
     /// How writes are made durable. With `None`, the method is chosen to suit the device.
     pub durability: Option<Durability>,
-    /// How long [`Disk::wait`](zoo_core::storage::disk::Disk::wait) polls before it sleeps. Spinning takes a whole core,
-    /// so use it only if one is free.
-    pub spin: Duration,
     /// The folder for snapshots and epochs. With `None`, they are kept in the log's folder.
     pub snapshot_folder: Option<PathBuf>,
     /// The locks that the caller already holds. The ring shares them, and takes any other that it needs.
@@ -44,14 +41,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self {
-            io: Choice::Auto,
-            direct: true,
-            durability: None,
-            spin: Duration::ZERO,
-            snapshot_folder: None,
-            locks: Vec::new(),
-        }
+        Self { io: Choice::Auto, direct: true, durability: None, snapshot_folder: None, locks: Vec::new() }
     }
 }
 

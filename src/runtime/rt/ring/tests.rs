@@ -298,17 +298,6 @@ fn a_pause_ends_on_timeout_doorbell_or_completion() {
 }
 
 #[test]
-fn a_spinning_wait_eventually_sleeps() {
-    let folder = folder();
-    let options = Options { spin: Duration::from_micros(200), ..Options::default() };
-    let mut ring = Ring::open(folder.path(), &options).expect("opens");
-    crate::rt::spin::note_message_sent();
-    let ringer = ring_when_asleep(&ring);
-    ring.wait(true, &mut Vec::new()).expect("waits");
-    ringer.join().expect("rang");
-}
-
-#[test]
 fn a_full_disk_is_distinguished_from_other_failures() {
     for errno in [libc::ENOSPC, libc::EDQUOT] {
         let error = disk_error("write", "log", 4096, &io::Error::from_raw_os_error(errno));

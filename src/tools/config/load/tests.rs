@@ -136,7 +136,7 @@ fn every_supported_key_takes_effect() {
          zookeeper.znode.container.maxNeverUsedIntervalMs=13\ndatadir.autocreate=false\nforceSync=no\nfsync.warningthresholdms=14\n\
          snapCount=15\nsnapshot.trust.empty=true\nsnapSizeLimitInKb=16\npreAllocSize=128\ntxnLogSizeLimitInKb=1700\n\
          autopurge.snapRetainCount=5\nautopurge.purgeInterval=2\nreadonlymode.enabled=true\nzoo.shards=2\n\
-         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.spin=5\nzoo.scrub.interval=1d\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
+         zoo.shard.cores=2-3\nzoo.replica.core=1\nzoo.log.core=0\nzoo.scrub.interval=1d\nzoo.pin=auto\nzoo.io=epoll\nzoo.sessionPasswords=apache\n\
          enforce.auth.enabled=true\nenforce.auth.schemes=digest, ip",
     );
     let server = zoo.load().unwrap().server;
@@ -162,7 +162,7 @@ fn every_supported_key_takes_effect() {
     );
     assert_eq!((storage.scrub_interval, storage.snapshots_retained), (Some(Duration::from_hours(24)), 5));
     assert_eq!((&cores.shards, cores.replica, cores.log), (&vec![Some(2), Some(3)], Some(1), Some(0)));
-    assert_eq!((cores.spin.as_micros(), replica.shards), (5, 2));
+    assert_eq!(replica.shards, 2);
     let large = with("jute.maxbuffer=20000000").load().unwrap().server.storage;
     assert!(large.record_len_max == 40_000_000 && large.segment_len > 80_000_000, "two of the longest records fit");
 }
