@@ -1,7 +1,7 @@
 //! The log thread's access to the data folder, with O_DIRECT.
 //!
 //! One thread owns the ring and sleeps in [`Disk::wait`]. It wakes when an operation completes or a message arrives in
-//! its inbox. For messages, the ring polls an eventfd (the [`Doorbell`]).
+//! its inbox. For messages, it also polls an eventfd (the [`Doorbell`]).
 //!
 //! **Without io_uring**, two helper threads take the ring's place (`queue.rs`). They make the same operations as
 //! blocking system calls. The log thread then makes every small durable write itself. Everything else is the same.
@@ -364,7 +364,7 @@ impl Ring {
     /// Moves the completed operations to `done`.
     fn collect(&mut self, done: &mut Vec<Completion>) {
         loop {
-            while let Some((data, result)) = self.queue.next_outcome(&self.bell) {
+            while let Some((data, result)) = self.queue.next_outcome() {
                 self.complete(data, result, done);
             }
             if self.unsynced.is_empty() {

@@ -1,12 +1,12 @@
 //! Runs disk operations in the background: in an io_uring, or on helper threads.
 
 use std::io;
-use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::IoUring;
 use rustix::event::{PollFd, PollFlags, Timespec};
 use rustix::io::Errno;
 use zoo_core::storage::disk::UNDER_WAY_MAX;
@@ -16,12 +16,9 @@ use crate::rt::backend::Backend;
 use crate::rt::bell::{Bell, SLOTS_MAX};
 use crate::rt::limits;
 
-/// Size of the ring: enough for all in-flight operations and the doorbell, with a margin.
+/// Size of the ring: enough for all in-flight operations, with a margin.
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
-/// The `user_data` value of the ring entry that polls the doorbell's eventfd. For a disk operation, `user_data` is the
-/// operation's index in `in_flight`.
-const BELL_DATA: u64 = u64::MAX;
 /// A durable write of up to this many bytes may use a blocking system call. Longer writes always run in the background.
 /// The documentation of `rt::ring` gives the reason.
 pub(super) const CALL_LEN_MAX: usize = 128 << 10;
@@ -35,7 +32,7 @@ const RESULT_SLOT: u32 = SLOTS_MAX - 1;
 type Outcome = (u64, i32);
 
 pub(super) enum Queue {
-    Uring(Box<Uring>),
+    Uring(Box<IoUring>),
     Threads(Threads),
 }
 
@@ -43,7 +40,7 @@ impl Queue {
     /// `bell` wakes the thread that owns the queue.
     pub(super) fn new(backend: Backend, bell: &Arc<Bell>) -> io::Result<Self> {
         Ok(match backend {
-            Backend::Uring => Self::Uring(Box::new(Uring { ring: IoUring::new(ENTRIES)?, bell_polled: false })),
+            Backend::Uring => Self::Uring(Box::new(IoUring::new(ENTRIES)?)),
             Backend::Epoll => Self::Threads(Threads::start(bell)?),
         })
     }
@@ -54,10 +51,11 @@ impl Queue {
     /// The call's descriptor and memory must stay valid and unused until [`Queue::next_outcome`] returns `number`.
     pub(super) unsafe fn submit(&mut self, call: Call, number: u64) -> io::Result<()> {
         match self {
-            Self::Uring(uring) => {
+            Self::Uring(ring) => {
                 // SAFETY: the caller keeps the memory valid until the operation completes.
-                unsafe { uring.push(&call.entry().user_data(number)) };
-                uring.enter(0)
+                let pushed = unsafe { ring.submission().push(&call.entry().user_data(number)) };
+                assert!(pushed.is_ok(), "all {ENTRIES} ring entries are in use");
+                submit_queued(ring)
             }
             Self::Threads(threads) => {
                 let sent = match call {
@@ -75,24 +73,17 @@ impl Queue {
     }
 
     /// Takes a finished operation, without waiting.
-    pub(super) fn next_outcome(&mut self, bell: &Bell) -> Option<Outcome> {
+    pub(super) fn next_outcome(&mut self) -> Option<Outcome> {
         match self {
-            Self::Uring(uring) => loop {
-                let entry = uring.ring.completion().next()?;
-                if entry.user_data() != BELL_DATA {
-                    return Some((entry.user_data(), entry.result()));
-                }
-                uring.bell_polled = false;
-                bell.reset_event_fd();
-            },
+            Self::Uring(ring) => ring.completion().next().map(|entry| (entry.user_data(), entry.result())),
             Self::Threads(threads) => threads.outcomes.try_recv().ok(),
         }
     }
 
     /// Whether [`Queue::next_outcome`] has something to do.
-    pub(super) fn has_outcome(&mut self) -> bool {
+    fn has_outcome(&mut self) -> bool {
         match self {
-            Self::Uring(uring) => !uring.ring.completion().is_empty(),
+            Self::Uring(ring) => !ring.completion().is_empty(),
             Self::Threads(threads) => !threads.outcomes.is_empty(),
         }
     }
@@ -104,12 +95,10 @@ impl Queue {
             return Ok(());
         }
         let slept = match self {
-            Self::Uring(uring) if limit.is_none() => {
-                uring.poll_bell(bell);
-                uring.enter(1)
+            Self::Uring(ring) => {
+                // The kernel would count a sleep in the ring itself as I/O wait, even on an idle server.
+                if ring.submission().is_empty() { poll(bell, Some(ring.as_fd()), limit) } else { submit_queued(ring) }
             }
-            // Wait with ppoll, because io_uring's own wait does not accept a timeout before Linux 5.11.
-            Self::Uring(uring) => poll(bell, Some(uring.ring.as_fd()), limit),
             Self::Threads(_) => poll(bell, None, limit),
         };
         bell.disarm();
@@ -134,43 +123,11 @@ fn poll(bell: &Bell, other: Option<BorrowedFd<'_>>, limit: Option<Duration>) -> 
     Ok(())
 }
 
-pub(super) struct Uring {
-    ring: IoUring,
-    /// Whether a poll of the bell's eventfd has been queued and has not completed yet.
-    bell_polled: bool,
-}
-
-impl Uring {
-    /// Submits the queued entries and waits for `want` completions. EAGAIN and EBUSY do not count as errors: the
-    /// entries then stay queued, and the next wait submits them.
-    fn enter(&self, want: usize) -> io::Result<()> {
-        match self.ring.submit_and_wait(want) {
-            Ok(_) => Ok(()),
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Makes the ring poll the doorbell's eventfd, so that a new message wakes the thread. Does nothing if such a poll
-    /// is already queued.
-    fn poll_bell(&mut self, bell: &Bell) {
-        if !self.bell_polled {
-            let poll = opcode::PollAdd::new(types::Fd(bell.event_fd().as_raw_fd()), libc::POLLIN as u32).build();
-            // SAFETY: a poll entry contains no pointers.
-            unsafe { self.push(&poll.user_data(BELL_DATA)) };
-            self.bell_polled = true;
-        }
-    }
-
-    /// Adds an entry to the ring's submission queue. The queue always has space. It is large enough for all in-flight
-    /// disk operations, plus the entry that polls for new messages.
-    ///
-    /// # Safety
-    /// The memory that the entry points to must stay valid until the operation completes.
-    unsafe fn push(&mut self, entry: &squeue::Entry) {
-        // SAFETY: the caller guarantees that the entry's memory lives until the operation completes.
-        let pushed = unsafe { self.ring.submission().push(entry) };
-        assert!(pushed.is_ok(), "all {ENTRIES} ring entries are in use");
+/// After EAGAIN or EBUSY, the entries stay queued, and the next sleep submits them.
+fn submit_queued(ring: &IoUring) -> io::Result<()> {
+    match ring.submit() {
+        Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EAGAIN | libc::EBUSY)) => Ok(()),
+        submitted => submitted.map(drop),
     }
 }
 
