@@ -85,13 +85,20 @@ struct Shared {
 
 /// How to wake the receiver.
 enum Owner {
-    Slot { bell: Arc<Bell>, slot: u32 },
+    Slot {
+        bell: Arc<Bell>,
+        slot: u32,
+    },
     Thread(Thread),
+    /// Every message rings, whatever `waiting` says. The bell knows by itself whether its thread sleeps.
+    Doorbell(Doorbell),
 }
 
 impl Shared {
     fn wake_receiver(&self) {
-        if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
+        if let Some(Owner::Doorbell(bell)) = self.owner.get() {
+            bell.wake();
+        } else if self.waiting.load(Ordering::SeqCst) && self.waiting.swap(false, Ordering::SeqCst) {
             match self.owner.get() {
                 Some(Owner::Slot { bell, slot }) => match Local::try_current() {
                     // Both ends are on the same executor, so wake the task directly, without a system call.
@@ -99,7 +106,7 @@ impl Shared {
                     _ => bell.wake(*slot),
                 },
                 Some(Owner::Thread(thread)) => thread.unpark(),
-                None => panic!("an awaited inbox has no owner"),
+                _ => panic!("an awaited inbox has no task or thread"),
             }
         }
     }
@@ -292,7 +299,7 @@ impl<T: Send> Receiver<T> {
         }
         self.wait_on_executor(cx);
         self.shared.waiting.store(true, Ordering::SeqCst);
-        match self.take(out, max) {
+        match self.try_recv_many(out, max) {
             Ok(0) => Poll::Pending,
             taken => {
                 self.shared.waiting.store(false, Ordering::SeqCst);
@@ -302,83 +309,7 @@ impl<T: Send> Receiver<T> {
     }
 
     /// Takes up to `max` messages without waiting. Returns their number, which may be 0.
-    ///
-    /// A thread that has called `attach_doorbell` can safely sleep in its io_uring once this returns fewer than `max`
-    /// messages. The inbox was empty at that point, and any later message wakes the thread.
     pub fn try_recv_many(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
-        if self.slot.is_none() && matches!(self.shared.owner.get(), Some(Owner::Slot { .. })) {
-            self.shared.waiting.store(true, Ordering::SeqCst);
-        }
-        self.take(out, max)
-    }
-
-    /// Takes one message without waiting.
-    pub fn try_recv(&mut self) -> Result<Option<T>, Closed> {
-        let mut out = Vec::with_capacity(1);
-        self.try_recv_many(&mut out, 1)?;
-        Ok(out.pop())
-    }
-
-    /// The blocking form of [`Receiver::recv_many`], for a thread without an executor. Sleeps for at most `limit` and
-    /// returns 0 on a timeout.
-    ///
-    /// # Panics
-    /// If a different thread has waited on this inbox before.
-    pub fn recv_many_blocking(
-        &mut self,
-        out: &mut Vec<T>,
-        max: usize,
-        limit: Option<Duration>,
-    ) -> Result<usize, Closed> {
-        match self.shared.owner.get_or_init(|| Owner::Thread(thread::current())) {
-            Owner::Thread(owner) if owner.id() == thread::current().id() => {}
-            _ => panic!("an inbox is waited on by a second owner"),
-        }
-        let mut parked_out = false;
-        loop {
-            self.shared.waiting.store(true, Ordering::SeqCst);
-            let taken = self.take(out, max);
-            if taken != Ok(0) || parked_out {
-                self.shared.waiting.store(false, Ordering::SeqCst);
-                return taken;
-            }
-            match limit {
-                None => thread::park(),
-                // `park_timeout` may wake up early although no message has arrived, and this method then returns 0.
-                // That is allowed, because `limit` is only an upper bound on the wait.
-                Some(limit) => {
-                    thread::park_timeout(limit);
-                    parked_out = true;
-                }
-            }
-        }
-    }
-
-    /// Attaches `bell` to this inbox, so that new messages wake a thread that sleeps in an io_uring. The thread then
-    /// fetches the messages with [`Receiver::try_recv_many`].
-    ///
-    /// # Panics
-    /// If the inbox is already bound to a task, a thread or another doorbell.
-    pub fn attach_doorbell(&mut self, bell: &Doorbell) {
-        let owner = Owner::Slot { bell: Arc::clone(&bell.0), slot: DOORBELL_SLOT };
-        assert!(self.shared.owner.set(owner).is_ok(), "an inbox is attached twice");
-        self.shared.waiting.store(true, Ordering::SeqCst);
-        // Wake the receiver now, in case the inbox already holds messages. Those messages could not wake it, because no
-        // bell was attached yet.
-        bell.0.wake(DOORBELL_SLOT);
-    }
-
-    /// Messages in the queue.
-    pub fn len(&self) -> usize {
-        self.queue().len()
-    }
-
-    /// Whether the queue is empty.
-    pub fn is_empty(&self) -> bool {
-        self.queue().is_empty()
-    }
-
-    fn take(&mut self, out: &mut Vec<T>, max: usize) -> Result<usize, Closed> {
         assert!(max > 0, "`max` must not be 0");
         let before = out.len();
         while out.len() - before < max {
@@ -406,6 +337,70 @@ impl<T: Send> Receiver<T> {
             self.shared.wake_senders();
         }
         Ok(taken)
+    }
+
+    /// Takes one message without waiting.
+    pub fn try_recv(&mut self) -> Result<Option<T>, Closed> {
+        let mut out = Vec::with_capacity(1);
+        self.try_recv_many(&mut out, 1)?;
+        Ok(out.pop())
+    }
+
+    /// The blocking form of [`Receiver::recv_many`], for a thread without an executor. Sleeps for at most `limit` and
+    /// returns 0 on a timeout.
+    ///
+    /// # Panics
+    /// If a different thread has waited on this inbox before.
+    pub fn recv_many_blocking(
+        &mut self,
+        out: &mut Vec<T>,
+        max: usize,
+        limit: Option<Duration>,
+    ) -> Result<usize, Closed> {
+        match self.shared.owner.get_or_init(|| Owner::Thread(thread::current())) {
+            Owner::Thread(owner) if owner.id() == thread::current().id() => {}
+            _ => panic!("an inbox is waited on by a second owner"),
+        }
+        let mut parked_out = false;
+        loop {
+            self.shared.waiting.store(true, Ordering::SeqCst);
+            let taken = self.try_recv_many(out, max);
+            if taken != Ok(0) || parked_out {
+                self.shared.waiting.store(false, Ordering::SeqCst);
+                return taken;
+            }
+            match limit {
+                None => thread::park(),
+                // `park_timeout` may wake up early although no message has arrived, and this method then returns 0.
+                // That is allowed, because `limit` is only an upper bound on the wait.
+                Some(limit) => {
+                    thread::park_timeout(limit);
+                    parked_out = true;
+                }
+            }
+        }
+    }
+
+    /// Attaches `bell` to this inbox, so that new messages wake a thread that sleeps in an io_uring. The thread then
+    /// fetches the messages with [`Receiver::try_recv_many`].
+    ///
+    /// # Panics
+    /// If the inbox is already bound to a task, a thread or another doorbell.
+    pub fn attach_doorbell(&mut self, bell: &Doorbell) {
+        assert!(self.shared.owner.set(Owner::Doorbell(bell.clone())).is_ok(), "an inbox is attached twice");
+        // Wake the receiver now, in case the inbox already holds messages. Those messages could not wake it, because no
+        // bell was attached yet.
+        bell.wake();
+    }
+
+    /// Messages in the queue.
+    pub fn len(&self) -> usize {
+        self.queue().len()
+    }
+
+    /// Whether the queue is empty.
+    pub fn is_empty(&self) -> bool {
+        self.queue().is_empty()
     }
 
     fn wait_on_executor(&mut self, cx: &Context<'_>) {
@@ -466,6 +461,19 @@ impl Doorbell {
 mod tests {
     use super::*;
     use crate::rt::executor::{Options, spawn, spawn_local, yield_now};
+
+    /// A late ring can belong to a message that the receiver has already taken. It must not use up the next one.
+    #[test]
+    fn every_message_rings_a_doorbell() {
+        let (bell, (sender, mut receiver)) = (Bell::new().expect("a bell"), channel(4));
+        receiver.attach_doorbell(&Doorbell(Arc::clone(&bell)));
+        sender.put(1).expect("space");
+        assert_eq!(receiver.try_recv(), Ok(Some(1)));
+        sender.wake();
+        bell.take();
+        sender.try_send(2).expect("space");
+        assert!(!bell.arm(), "the receiver would sleep beside a message");
+    }
 
     /// `send_without_waking` can fill the inbox while the receiver sleeps. A sender that then finds the inbox full must
     /// wake the receiver.

@@ -1,4 +1,4 @@
-//! The thread that runs the log core. It is pinned to a CPU core, owns the disk and sleeps in its own io_uring.
+//! The thread that runs the log core. It is pinned to a CPU core, owns the disk and has its own io_uring.
 //!
 //! The thread takes commands from its inbox, lets the log core run one step, and sleeps until a disk operation
 //! completes or a command arrives. The log core makes all decisions.
@@ -68,9 +68,9 @@ pub(super) fn run(
     // The hold must be in place before the first purge.
     reporter.meet_archiver(&mut core);
     loop {
-        // If this call empties the inbox, the thread can safely sleep in `disk.wait` below, because any new command
-        // wakes it. The call fails only if the replica is gone.
-        let Ok(received) = inbox.try_recv_many(&mut commands, INBOX_BATCH_MAX) else { return Ended::Closed };
+        if inbox.try_recv_many(&mut commands, INBOX_BATCH_MAX).is_err() {
+            return Ended::Closed;
+        }
         if commands.drain(..).try_for_each(|command| take(command, &mut core, config_store, &mut reporter)).is_break() {
             return Ended::Closed;
         }
@@ -96,7 +96,8 @@ pub(super) fn run(
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
             return ended;
         }
-        if let Err(error) = disk.wait(received < INBOX_BATCH_MAX && !again, &mut completions) {
+        // Every wait for the disk takes the ring of the doorbell. So sleep only if the inbox is empty now.
+        if let Err(error) = disk.wait(!again && inbox.is_empty(), &mut completions) {
             return failed(error.into());
         }
         for completion in completions.drain(..) {
@@ -113,7 +114,6 @@ pub(super) fn run(
         {
             reporter.send(LogMessage::SlowDisk(span));
         }
-        // Pause only if the inbox is empty. A batch that is already queued would not wake this thread from the pause.
         if core.is_quiet()
             && inbox.is_empty()
             && let Some(rest) = core.remaining_pause()
