@@ -7,8 +7,9 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
-use std::os::fd::{AsFd, AsRawFd, OwnedFd};
+use std::os::fd::{AsRawFd, OwnedFd};
 
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use socket2::{Domain, Protocol, Socket, Type};
 use thiserror::Error;
 
@@ -185,10 +186,7 @@ impl Listener {
             match self.try_accept() {
                 Ok(accepted) => return Ok(accepted),
                 Err(error) => match error.raw_os_error() {
-                    Some(libc::EAGAIN) => {
-                        let watched = reactor::Socket::new(self.socket.as_fd().try_clone_to_owned()?);
-                        poll_fn(|cx| watched.poll_readable(cx)).await?;
-                    }
+                    Some(libc::EAGAIN) => self.readable().await?,
                     // The listener is still usable after these errors, so retry, as accept(2) advises.
                     Some(
                         libc::ECONNABORTED
@@ -205,6 +203,15 @@ impl Listener {
                 },
             }
         }
+    }
+
+    /// An io_uring holds what it polls until some time after the process has died, so the port would stay bound. An epoll
+    /// set in between holds nothing.
+    async fn readable(&self) -> io::Result<()> {
+        let set = epoll::create(CreateFlags::CLOEXEC)?;
+        epoll::add(&set, &self.socket, EventData::new_u64(0), EventFlags::IN)?;
+        let set = reactor::Socket::new(set);
+        poll_fn(|cx| set.poll_readable(cx)).await
     }
 
     /// Accepts a pending connection, or returns `WouldBlock`.
