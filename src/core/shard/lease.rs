@@ -81,7 +81,7 @@ impl Shard {
         self.end_turn();
     }
 
-    /// Whether requests wait for a version that another shard already has. It is nearly always in the inbox by now.
+    /// Whether requests wait for a version that the replica has announced. It is nearly always in the inbox by now.
     #[inline]
     pub fn is_behind(&self) -> bool {
         self.schedule.is_awaited(Resource::Version)

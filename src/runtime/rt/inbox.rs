@@ -174,8 +174,7 @@ impl<T: Send> Sender<T> {
         .await
     }
 
-    /// Like [`Sender::send`], but does not wake the receiver. The caller must call [`Sender::wake`] soon. A running
-    /// receiver gets the message as usual.
+    /// Like [`Sender::send`], but does not wake the receiver. A running receiver gets the message as usual.
     ///
     /// Waking a sleeping core costs the sender 20 us on a virtual machine. By deferring the wake-up, the sender can
     /// first respond to waiting clients.

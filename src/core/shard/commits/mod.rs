@@ -39,6 +39,13 @@ use fan_out::FanOut;
 const FLUSH_BYTES: usize = 4 << 20;
 
 impl Shard {
+    /// Whether a batch may cause output here although it has no response for this shard. Otherwise such a batch can wait
+    /// until a request finds the shard [behind](Self::is_behind).
+    #[inline]
+    pub fn needs_every_batch(&self) -> bool {
+        !self.watches.is_empty() || !self.long_reads.is_empty() || self.is_behind()
+    }
+
     pub(crate) fn publish(&mut self, published: &Published) {
         if !self.long_reads.is_empty() {
             self.set_watches_of_long_reads(published);

@@ -62,10 +62,7 @@ impl Shard {
         let Some(connection) = self.connections.live(id) else { return };
         (connection.last_active, connection.arrived) = (now, now);
         connection.received_bytes += bytes.len() as u64;
-        // A single shard cannot lag behind another.
-        if self.shared.shards() > 1 {
-            connection.required = self.shared.newest();
-        }
+        connection.required = self.shared.newest();
         let bytes = match connection.translate(bytes) {
             Ok(bytes) => bytes,
             Err(error) => {

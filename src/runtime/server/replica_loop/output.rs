@@ -12,6 +12,7 @@ use zoo_core::storage::core::Command;
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 
+use super::bystanders::Bystanders;
 use super::queries::Queries;
 use crate::monitor::meters::{Meters, Stopwatch};
 use crate::monitor::query::{Query, QueryResult, ShardPart};
@@ -29,8 +30,7 @@ use crate::server::shard::{SharedState, ToShardInbox};
 /// exited, and that exit already stops the server.
 pub(super) struct Output {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
-    /// Shards that were sent a message but not woken yet, because none of their clients is waiting for that message.
-    pub(super) to_wake: Vec<usize>,
+    pub(super) bystanders: Bystanders,
     pub(super) log: Sender<LogCommand>,
     pub(super) queries: Queries,
     pub(super) stopwatch: Stopwatch,
@@ -84,7 +84,10 @@ impl Output {
                 Action::Log(command) => {
                     self.stopwatch.on_command(&command);
                     match &command {
-                        Command::Append(batch) => self.measure(|meters| meters.appended(batch)),
+                        Command::Append(batch) => {
+                            self.bystanders.note_logged(batch.records_len());
+                            self.measure(|meters| meters.appended(batch));
+                        }
                         Command::Truncate { .. } | Command::Install { .. } => self.measure(Meters::log_replaced),
                         _ => {}
                     }
@@ -95,7 +98,7 @@ impl Output {
                     self.prepare_for_shard(shard, &mut message);
                     if matches!(&message, ToShard::Published(published) if !published.answers(shard)) {
                         let _ = self.shards[shard].send_without_waking(ToShardInbox::Replica(message)).await;
-                        self.to_wake.push(shard);
+                        self.bystanders.add(shard);
                     } else {
                         let _ = self.shards[shard].send(ToShardInbox::Replica(message)).await;
                     }
@@ -111,9 +114,8 @@ impl Output {
         while let Some((shard, message)) = self.queries.poll_message() {
             let _ = self.shards[shard].send(message).await;
         }
-        // The shards in `to_wake` got a batch that contains no response for their clients. No client is waiting for
-        // these shards, so wake them last.
-        self.to_wake.drain(..).for_each(|shard| self.shards[shard].wake());
+        // No client waits for a response from these shards, so wake them last.
+        self.bystanders.take_due(&self.shared.needs_every_batch).for_each(|shard| self.shards[shard].wake());
     }
 
     /// Does the work that is needed before a message is sent to a shard. For a new version of the tree, it announces

@@ -95,6 +95,9 @@ pub(super) enum ToShardInbox {
 pub(super) struct SharedState {
     /// The number of open connections of each shard.
     pub(super) by_shard: Vec<AtomicU64>,
+    /// Each shard's [`Shard::needs_every_batch`]. A shard sets it and then drains its inbox, while the replica sends a
+    /// batch and then reads it. So the shard finds the batch, or is woken.
+    pub(super) needs_every_batch: Vec<AtomicBool>,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
     /// The password attempts on the client ports and the admin port.
@@ -129,6 +132,7 @@ impl SharedState {
         Self {
             core: Arc::new(Shared::new(shards, version.zxid())),
             by_shard: (0..shards).map(|_| AtomicU64::new(0)).collect(),
+            needs_every_batch: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
             ..Self::default()
         }
@@ -290,14 +294,27 @@ impl Host {
             self.drain_inbox(shard);
         }
         shard.end_turn();
-        while shard.wants_inbox() {
-            self.drain_inbox(shard);
-            shard.inbox_drained();
+        loop {
+            if shard.wants_inbox() {
+                self.drain_inbox(shard);
+                shard.inbox_drained();
+            } else if self.begins_to_need_batches(shard) {
+                self.drain_inbox(shard);
+                shard.end_turn();
+            } else {
+                break;
+            }
         }
         // The sender runs after the connections that are ready now, so their requests join the same batch.
         self.sender.wake_if(shard.has_outgoing() || !self.queries.borrow().is_empty());
         self.worker.wake_if(shard.has_deferred());
         self.pacer.wake_if(shard.is_pacing());
+    }
+
+    /// Updates [`SharedState::needs_every_batch`], and returns whether that has set it.
+    fn begins_to_need_batches(&self, shard: &Shard) -> bool {
+        let (told, needs) = (&self.shared.needs_every_batch[usize::from(self.number)], shard.needs_every_batch());
+        told.load(Ordering::Relaxed) != needs && !told.swap(needs, Ordering::SeqCst)
     }
 
     async fn receive_loop(self: &Rc<Self>) {
@@ -382,6 +399,8 @@ impl Host {
         while !self.is_stopping.get() {
             sleep(self.options.core.tick_period()).await;
             self.shared.health_monitor.note_shard(self.number, clock::now());
+            // The batches that have not woken this shard keep old versions alive.
+            self.turn(|shard| self.drain_inbox(shard));
             self.turn(Shard::tick);
             allocator::release_if_due();
             if self.number == 0 {

@@ -1,0 +1,61 @@
+//! Decides when to wake a shard for a batch that has no response for it. Waking all shards for each commit would cost
+//! more than the commit.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Batches that wait keep old versions of the tree alive. So every shard is woken after this many bytes of records.
+const WAITING_BYTES_MAX: usize = 1 << 20;
+/// A batch counts as this many bytes more, so that a shard's inbox stays mostly empty.
+const BATCH_BYTES: usize = 4 << 10;
+
+pub(super) struct Bystanders {
+    /// The shards that got such a batch in this turn.
+    new: Vec<usize>,
+    /// For each shard, an upper bound of the bytes that wait for it.
+    waiting: Vec<usize>,
+}
+
+impl Bystanders {
+    pub(super) fn new(shards: usize) -> Self {
+        // With different starts, no write has to wait until all shards are woken.
+        Self { new: Vec::new(), waiting: (0..shards).map(|shard| shard * (WAITING_BYTES_MAX / shards)).collect() }
+    }
+
+    pub(super) fn note_logged(&mut self, bytes: usize) {
+        self.waiting.iter_mut().for_each(|waiting| *waiting += bytes);
+    }
+
+    /// Call this once the batch is in the shard's inbox.
+    pub(super) fn add(&mut self, shard: usize) {
+        self.new.push(shard);
+        self.waiting[shard] += BATCH_BYTES;
+    }
+
+    /// The shards to wake at the end of the turn.
+    pub(super) fn take_due(&mut self, needs_every_batch: &[AtomicBool]) -> impl Iterator<Item = usize> {
+        self.new.drain(..).filter(|&shard| {
+            let is_full = self.waiting[shard] >= WAITING_BYTES_MAX;
+            self.waiting[shard] %= WAITING_BYTES_MAX;
+            is_full || needs_every_batch[shard].load(Ordering::SeqCst)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_idle_shard_is_woken_only_when_much_waits() {
+        let needs = [false, false, true].map(AtomicBool::new);
+        for (bytes, expected) in [(0, [4, 4, 1024]), (WAITING_BYTES_MAX, [1024; 3])] {
+            let (mut bystanders, mut woken) = (Bystanders::new(3), [0; 3]);
+            for _ in 0..1024 {
+                bystanders.note_logged(bytes);
+                (0..3).for_each(|shard| bystanders.add(shard));
+                bystanders.take_due(&needs).for_each(|shard| woken[shard] += 1);
+            }
+            assert_eq!(woken, expected);
+        }
+    }
+}
