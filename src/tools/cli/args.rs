@@ -320,7 +320,7 @@ pub(super) struct RunArgs {
 
 const RUN_AFTER_HELP: &str = "\
 Some keys specific to this server, for zoo.cfg or -D (the configuration guide lists all):
-  zoo.shards        number of shards (one for each remaining core, at most 8)
+  zoo.shards        number of shards (one for each remaining core)
   zoo.pin           bind threads to cores: auto (only to exclusive cores), true or false
   zoo.shard.cores   their cores, as 2-7,9
   zoo.replica.core  core of the replica (the first; with 2 cores the second)

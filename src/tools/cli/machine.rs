@@ -1,6 +1,7 @@
 //! Information about this machine and process.
 
 use zoo_runtime::admin::status::EnvironmentStatus;
+use zoo_runtime::rt::memory::Memory;
 use zoo_runtime::rt::{cgroup, interrupts, limits, process};
 
 use crate::config::Machine;
@@ -15,7 +16,7 @@ pub(super) fn machine() -> Machine {
     };
     let is_exclusive = allowed.as_ref().is_some_and(|cores| is_exclusive(cores.len(), online, quota, platform));
     let cores = allowed.unwrap_or_else(|| (0..online.max(1)).collect());
-    Machine { cores, quota, is_exclusive, core_of_disk: interrupts::core_of_disk }
+    Machine { cores, quota, memory: Memory::find().limit(), is_exclusive, core_of_disk: interrupts::core_of_disk }
 }
 
 /// Where the process runs.

@@ -31,7 +31,7 @@
 use std::path::Path;
 
 use zoo_runtime::rt::backend::Choice;
-use zoo_runtime::server::options::{self, Options};
+use zoo_runtime::server::options::{self, Options, PeerOptions};
 
 use super::error::{ConfigError, ErrorKind};
 use super::key::{Key, declare, key};
@@ -49,9 +49,9 @@ declare! {
 /// Maximum number of shards. A shard's number must fit in a `u8`.
 const SHARDS_MAX: usize = 256;
 
-/// Maximum default number of shards. Each shard costs memory and a wake-up per batch, and gets a smaller share of the
-/// limits. This many already answer millions of reads per second.
-const DEFAULT_SHARDS_MAX: usize = 8;
+/// By default, each shard needs about this much of the memory limit. A small container on a large machine would otherwise spend
+/// its memory on threads, and each would get only a sliver of the limits.
+const MEMORY_PER_SHARD: u64 = 64 << 20;
 
 /// On a machine with this many cores or fewer, the replica thread shares its core by default.
 const SHARED_CORES_MAX: usize = 4;
@@ -63,6 +63,8 @@ pub struct Machine {
     pub cores: Vec<usize>,
     /// The number of cores whose time the process may use, if it has a CPU quota. At least 1.
     pub quota: Option<usize>,
+    /// The bytes of memory that the process may use.
+    pub memory: u64,
     /// Whether `cores` are reserved for this process.
     pub is_exclusive: bool,
     /// Returns the core that handles the interrupts of the disk that holds the given folder. Returns `None` unless
@@ -74,7 +76,7 @@ impl Machine {
     /// Creates a machine that has the exclusive `cores`. Its disks are not tied to any core, so `core_of_disk` always
     /// returns `None`.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
-        Self { cores: cores.into(), quota: None, is_exclusive: true, core_of_disk: |_| None }
+        Self { cores: cores.into(), quota: None, memory: u64::MAX, is_exclusive: true, core_of_disk: |_| None }
     }
 }
 
@@ -114,7 +116,9 @@ pub(super) fn read(
     log_folder: &Path,
     options: &mut Options,
 ) -> Result<(), ConfigError> {
-    let cores = Cores::read(settings, machine, log_folder)?;
+    let is_alone = !options.ensemble.as_ref().is_some_and(|ensemble| shares_host(&ensemble.peers));
+    let machine = Machine { is_exclusive: machine.is_exclusive && is_alone, ..machine.clone() };
+    let cores = Cores::read(settings, &machine, log_folder)?;
     let (shards, pinned) = (cores.shards.len(), |core: usize| cores.is_pinned.then_some(core));
     options.cores = options::Cores {
         shards: cores.shards.iter().copied().map(pinned).collect(),
@@ -129,6 +133,13 @@ pub(super) fn read(
     options.io = Choice::parse(&io.value)
         .ok_or_else(|| io.refuse(format!("\"{}\" is unknown", io.value), "use auto, io_uring or epoll"))?;
     Ok(())
+}
+
+/// Whether the configuration puts another member on this machine. Both would pin their threads to the same cores.
+fn shares_host(peers: &PeerOptions) -> bool {
+    let Some(own) = peers.own.as_ref().map(|own| &own.addresses[0].quorum) else { return false };
+    let others = peers.configurations.committed().members.values().filter(|member| member.id != peers.my_id);
+    others.map(|member| &member.addresses[0].quorum).any(|other| other.is_loopback() || other.host == own.host)
 }
 
 fn within(
@@ -171,8 +182,10 @@ impl Cores {
             );
         }
         let all = &machine.cores[..];
+        let affordable = (machine.memory / MEMORY_PER_SHARD) as usize + 2;
         // More shards than the quota suggests need cores too.
-        let wanted = machine.quota.unwrap_or(usize::MAX).max(settings.shards.unwrap_or(0)).min(all.len());
+        let wanted =
+            machine.quota.unwrap_or(usize::MAX).min(affordable).max(settings.shards.unwrap_or(0)).min(all.len());
         let mut cores =
             Self::lay_out(&all[..wanted], disk, &CoreSettings { shards: settings.shards, ..CoreSettings::default() })?;
         if settings.names_cores() {
@@ -181,7 +194,8 @@ impl Cores {
             let shards = settings.shards.or_else(|| is_limited.then_some(cores.shards.len()));
             cores = Self::lay_out(all, disk, &CoreSettings { shards, ..settings.clone() })?;
         }
-        let uses_all = all.iter().all(|core| cores.shards.contains(core) || [cores.replica, cores.log].contains(core));
+        let uses_all = cores.shards.len() == SHARDS_MAX
+            || all.iter().all(|core| cores.shards.contains(core) || [cores.replica, cores.log].contains(core));
         cores.is_pinned = settings.pin.unwrap_or_else(|| settings.names_cores() || machine.is_exclusive && uses_all);
         Ok(cores)
     }
@@ -238,7 +252,7 @@ impl Cores {
         // The shards normally use only the cores that the replica and the log thread leave free. They use all cores if
         // none is free. They also do so if several shards are configured on just two cores.
         let is_crowded = free.is_empty() || available.len() == 2 && settings.shards.is_some_and(|shards| shards > 1);
-        let mut count = free.len().clamp(1, DEFAULT_SHARDS_MAX);
+        let mut count = free.len().max(1);
         let mut pool = if is_crowded { preferred } else { free };
         if let Some(cores) = &settings.shard_cores {
             for &core in cores {
@@ -304,7 +318,7 @@ mod tests {
 
     #[test]
     fn a_quota_sets_the_number_of_threads_and_shared_cores_are_not_pinned() {
-        for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 3), (Some(6), 4), (Some(100), 8), (None, 8)] {
+        for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 3), (Some(6), 4), (Some(100), 62), (None, 62)] {
             assert_eq!(on_shared_cores(64, quota, CoreSettings::default()), (shards, false), "{quota:?}");
         }
         assert_eq!(on_shared_cores(2, Some(8), CoreSettings::default()), (1, false));
@@ -333,9 +347,11 @@ mod tests {
         assert_eq!(cores(3), pinned(&[1, 2], 0, 0));
         assert_eq!(cores(4), pinned(&[1, 2, 3], 0, 0));
         assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1));
-        assert!(cores(DEFAULT_SHARDS_MAX + 2).is_pinned);
-        let large = cores(300);
-        assert_eq!((large.shards.len(), large.is_pinned), (DEFAULT_SHARDS_MAX, false));
+        assert_eq!(cores(32), pinned(&Vec::from_iter(2..32), 0, 1));
+        assert_eq!(cores(300), pinned(&Vec::from_iter(2..SHARDS_MAX + 2), 0, 1));
+        let small = Machine { memory: 512 << 20, ..Machine::with_cores(Vec::from_iter(0..64)) };
+        let cores = Cores::choose(&small, None, &CoreSettings::default()).unwrap();
+        assert_eq!((cores.shards.len(), cores.is_pinned), (8, false));
     }
 
     #[test]
