@@ -75,7 +75,7 @@ impl Log {
     /// end.
     pub(crate) fn batch_of_frame(&mut self, frame_len: usize) -> Batch {
         let records_len = records_len_of(frame_len);
-        let mut builder = self.builder();
+        let mut builder = BatchBuilder::new();
         let mut rest = records_len;
         while rest > 0 {
             let whole = RECORD_HEADER_LEN + PAYLOAD_LEN;
@@ -89,16 +89,12 @@ impl Log {
 
     /// A batch of `records` records of [`PAYLOAD_LEN`] bytes.
     pub(crate) fn batch_of_records(&mut self, records: usize) -> Batch {
-        let mut builder = self.builder();
+        let mut builder = BatchBuilder::new();
         for _ in 0..records {
             self.zxid = Zxid(self.zxid.0 + 1);
             builder.push(self.zxid, &self.payload[..PAYLOAD_LEN]);
         }
         builder.finish().expect("at least one record")
-    }
-
-    fn builder(&mut self) -> BatchBuilder {
-        self.core.take_spare_buffer().map_or_else(BatchBuilder::new, BatchBuilder::reuse)
     }
 
     /// Submits a batch to the log core. When this function returns, the write of the batch has started, unless another

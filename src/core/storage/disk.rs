@@ -265,6 +265,11 @@ impl BlockBuf {
         Self { blocks: vec![Block([0; BLOCK_LEN]); len / BLOCK_LEN] }
     }
 
+    /// An empty buffer that can grow to `bytes` without a copy.
+    pub fn with_capacity(bytes: usize) -> Self {
+        Self { blocks: Vec::with_capacity(bytes.div_ceil(BLOCK_LEN)) }
+    }
+
     /// The contents.
     pub fn bytes(&self) -> &[u8] {
         bytemuck::cast_slice(&self.blocks)

@@ -337,7 +337,7 @@ impl DurableTree {
             self.record.clear();
             record.encode(&mut self.record);
         }
-        let mut batch = self.core.take_spare_buffer().map_or_else(BatchBuilder::new, BatchBuilder::reuse);
+        let mut batch = BatchBuilder::new();
         batch.push(zxid, &self.record);
         let batch = batch.finish().expect("one record was pushed");
         self.admitted += batch.cost();

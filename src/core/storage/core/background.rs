@@ -213,10 +213,7 @@ impl LogCore {
             // Ignore a "disk full" error from writing the marker or from syncing a zero-filled segment. The log works
             // without these operations. The marker records how far the log is durable, which only helps to detect
             // corruption. Zero-filling only speeds up appends.
-            Background::Marker(marker) if is_full => {
-                self.buffers.keep(block);
-                self.marker.complete(&marker);
-            }
+            Background::Marker(marker) if is_full => self.marker.complete(&marker),
             Background::ZeroSync { sequence } if is_full && self.options.force_sync => {
                 self.complete_zero_sync(sequence)
             }
@@ -225,10 +222,7 @@ impl LogCore {
             Background::Reserve => self.complete_reserve(),
             Background::RetiredSync => self.complete_retired(),
             Background::LogSync(through) => self.complete_log_sync(through),
-            Background::Marker(marker) => {
-                self.buffers.keep(block);
-                self.marker.complete(&marker);
-            }
+            Background::Marker(marker) => self.marker.complete(&marker),
             Background::Publish(done, purpose) => self.complete_publish(done, purpose),
             Background::PurgeNames => self.complete_purge_names(),
             Background::PurgeFree { left } => self.complete_purge_free(left),

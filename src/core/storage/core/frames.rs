@@ -5,7 +5,6 @@ use std::collections::VecDeque;
 use std::mem;
 
 use super::background::Background;
-use super::buffers::SpareBuffers;
 use super::interface::Report;
 use super::new_segment::with_header;
 use super::{LogCore, MERGE_LEN_MAX, TOKEN_APPEND};
@@ -75,27 +74,27 @@ impl Frames {
 
     /// Takes the records of the next frame from the queue: as many whole batches as fit into `space` bytes. If the
     /// first batch is too long, takes the part of it that fits. Returns `None` if not even one record fits.
-    fn take_frame(&mut self, space: u64, buffers: &mut SpareBuffers) -> Option<Batch> {
+    fn take_frame(&mut self, space: u64) -> Option<Batch> {
         let front = self.queue.front_mut()?;
         if front.frame_len() > space as usize {
             return front.split_front(space as usize);
         }
-        self.merge_into_front(space, buffers);
+        self.merge_into_front(space);
         self.queue.pop_front()
     }
 
     /// Builds the next frame in advance: merges queued batches and computes the checksums. Does nothing if the first
     /// batch does not fit into the `space` bytes that are left in the current segment.
-    fn prepare_frame(&mut self, space: u64, buffers: &mut SpareBuffers) {
+    fn prepare_frame(&mut self, space: u64) {
         if self.queue.front().is_some_and(|front| front.frame_len() <= space as usize) {
-            self.merge_into_front(space, buffers);
+            self.merge_into_front(space);
             self.queue[0].prepare(self.end.chain);
         }
     }
 
     /// Merges the following batches into the first batch of the queue, as long as the resulting frame fits into `space`
     /// bytes. The first batch alone must already fit.
-    fn merge_into_front(&mut self, space: u64, buffers: &mut SpareBuffers) {
+    fn merge_into_front(&mut self, space: u64) {
         while let (Some(front), Some(next)) = (self.queue.front(), self.queue.get(1)) {
             let merged = front.records_len() + next.records_len();
             if merged > MERGE_LEN_MAX || FrameLayout::of(merged).len > space as usize {
@@ -103,7 +102,6 @@ impl Frames {
             }
             let Some(next) = self.queue.remove(1) else { break };
             self.queue[0].merge(&next);
-            buffers.keep(Some(next.into_buffer()));
         }
     }
 }
@@ -127,10 +125,10 @@ impl LogCore {
         let is_at_barrier = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
         let rest = self.rest_of_segment();
         if is_at_barrier || self.is_appending() || self.zeros_in_the_way(frame_len) {
-            self.frames.prepare_frame(rest, &mut self.buffers);
+            self.frames.prepare_frame(rest);
             return Ok(false);
         }
-        let (batch, opening) = match self.frames.take_frame(rest, &mut self.buffers) {
+        let (batch, opening) = match self.frames.take_frame(rest) {
             Some(batch) => (batch, false),
             None if self.is_next_too_short() => {
                 if self.release_next_segment(disk)? {
@@ -143,8 +141,7 @@ impl LogCore {
                     return Ok(false);
                 }
                 let space = self.rest_of_segment();
-                let batch =
-                    self.frames.take_frame(space, &mut self.buffers).expect("an empty segment has space for any frame");
+                let batch = self.frames.take_frame(space).expect("an empty segment has space for any frame");
                 (batch, true)
             }
         };
@@ -195,7 +192,7 @@ impl LogCore {
             panic!("a frame completed that was not in flight")
         };
         match (result, block) {
-            (Ok(()), block) => self.buffers.keep(block),
+            (Ok(()), _) => {}
             (Err(DiskError::Full { .. }), Some(block)) => return self.defer_append(append, block),
             (Err(error), _) => return self.fail(error),
         }

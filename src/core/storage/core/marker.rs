@@ -106,7 +106,7 @@ impl LogCore {
         let birth = if self.is_closing() { Birth::default() } else { disk.stat_open(file)?.birth };
         let marker = Marker { log_id: self.log_id, counter: self.marker.counter, through: synced, birth };
         self.marker.counter += 1;
-        let mut block = self.buffers.take().unwrap_or_else(|| BlockBuf::zeroed(BLOCK_LEN));
+        let mut block = BlockBuf::zeroed(BLOCK_LEN);
         marker.encode(&mut block);
         let operation = Operation::Write { offset: marker.offset(), block, durable: true };
         self.submit_background(disk, file, operation, Background::Marker(marker))?;

@@ -36,7 +36,6 @@
 //! and makes the data durable again (`restore`). It does the same about damage that it finds by reading them (`scrub`).
 mod activity;
 mod background;
-mod buffers;
 mod controls;
 mod frames;
 mod guard;
@@ -65,8 +64,6 @@ use std::time::Duration;
 
 use self::activity::Activity;
 use self::background::BackgroundSlot;
-pub use self::buffers::SPARE_BUFFERS_MAX;
-use self::buffers::SpareBuffers;
 use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
@@ -120,7 +117,6 @@ pub struct LogCore {
     scrub: Scrub,
 
     activity: Activity,
-    buffers: SpareBuffers,
     reports: VecDeque<Report>,
 }
 
@@ -161,11 +157,6 @@ impl LogCore {
     /// Whether a snapshot is in progress or queued.
     pub fn is_snapshotting(&self) -> bool {
         self.snapshots.is_busy()
-    }
-
-    /// Takes the buffer of a completed write, for [`super::log::BatchBuilder::reuse`].
-    pub fn take_spare_buffer(&mut self) -> Option<BlockBuf> {
-        self.buffers.take()
     }
 
     /// Sets the current time, which the core uses to pace its background work. If background work could delay clients,
@@ -267,8 +258,7 @@ impl LogCore {
         self.marker.request_if_first(self.frames.durable.zxid);
         if self.activity.end_tick(self.is_quiet()) {
             self.marker.request_if_newer(self.frames.durable.zxid);
-            // The log is idle, so free its megabytes of spare buffers. Also resume zero-filling if it was stopped.
-            self.buffers = SpareBuffers::default();
+            // The log is idle, so resume zero-filling if it was stopped.
             self.zeroing = Zeroing::new();
         }
     }

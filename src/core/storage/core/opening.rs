@@ -5,7 +5,6 @@ use std::mem;
 
 use super::activity::Activity;
 use super::background::BackgroundSlot;
-use super::buffers::SpareBuffers;
 use super::controls::Controls;
 use super::frames::Frames;
 use super::guard::{FileKind, Guard};
@@ -70,7 +69,6 @@ impl LogCore {
             purge: Purge::with_leftovers(leftovers),
             scrub: Scrub::after(end),
             activity: Activity::default(),
-            buffers: SpareBuffers::default(),
             reports: VecDeque::new(),
         };
         core.report_space();
@@ -114,7 +112,6 @@ impl LogCore {
         self.controls.limit_barriers(durable);
         self.guard.continue_from(old.guard);
         self.purge.continue_from(&old.purge);
-        self.buffers = old.buffers;
         self.zeroing = old.zeroing.restarted();
         self.marker.request(durable);
         Ok(())

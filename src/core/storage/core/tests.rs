@@ -97,7 +97,7 @@ impl Rig {
     }
 
     fn append(&mut self, records: i64) {
-        let mut builder = self.core.take_spare_buffer().map_or_else(BatchBuilder::new, BatchBuilder::reuse);
+        let mut builder = BatchBuilder::new();
         for _ in 0..records {
             builder.push(Zxid(self.next), &payload(self.next));
             self.next += 1;

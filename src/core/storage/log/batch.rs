@@ -100,11 +100,6 @@ impl Batch {
         FrameLayout::of(self.records_len()).len
     }
 
-    /// Returns the buffer for reuse.
-    pub(crate) fn into_buffer(self) -> BlockBuf {
-        self.block
-    }
-
     /// Appends the records of `other`, which must have later zxids.
     pub(crate) fn merge(&mut self, other: &Self) {
         assert!(other.first > self.last, "batch {} merged after {}", other.first, self.last);
@@ -177,10 +172,8 @@ impl Batch {
         let Prepared { chain, end, sectors, .. } = self.prepared;
         assert_eq!(end, self.end, "the chain ends where the records do");
         let layout = FrameLayout::of(end - FRAME_HEADER_LEN);
-        reserve(&mut self.block, layout.len);
         self.block.resize(layout.len);
         let frame = self.block.bytes_mut();
-        frame[end..].fill(0);
         let header = FrameHeader {
             log_id,
             sequence: before.sequence,
@@ -229,9 +222,8 @@ pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) 
     (block, Position { offset: before.offset + layout.len as u64, ..before })
 }
 
-/// The largest buffer that [`BatchBuilder::successor`] allocates in advance. A small write that follows a large batch
-/// must not pay for clearing a large buffer.
-const SUCCESSOR_LEN_MAX: usize = 64 << 10;
+/// The largest buffer that [`BatchBuilder::successor`] allocates in advance.
+const SUCCESSOR_LEN_MAX: usize = 1 << 20;
 
 /// Collects records into a [`Batch`].
 #[derive(Debug)]
@@ -253,21 +245,18 @@ impl Default for BatchBuilder {
 impl BatchBuilder {
     /// An empty batch.
     pub fn new() -> Self {
-        Self::reuse(BlockBuf::zeroed(BLOCK_LEN))
+        Self::with_capacity(BLOCK_LEN)
     }
 
     /// An empty batch with space for as many bytes as this one holds. Under a steady load, consecutive batches have
     /// similar sizes, so the new buffer seldom has to grow.
     #[must_use]
     pub fn successor(&self) -> Self {
-        Self::reuse(BlockBuf::zeroed(self.end.next_power_of_two().clamp(BLOCK_LEN, SUCCESSOR_LEN_MAX)))
+        Self::with_capacity(self.end.next_power_of_two().min(SUCCESSOR_LEN_MAX))
     }
 
-    /// An empty batch in a buffer that was used before (see [`super::super::core::LogCore::take_spare_buffer`]).
-    pub fn reuse(mut block: BlockBuf) -> Self {
-        if block.is_empty() {
-            block.resize(BLOCK_LEN);
-        }
+    fn with_capacity(bytes: usize) -> Self {
+        let block = BlockBuf::with_capacity(bytes);
         let (first, last) = (Zxid::ZERO, Zxid::ZERO);
         Self { block, end: FRAME_HEADER_LEN, records: 0, record_len_max: 0, first, last }
     }
@@ -361,8 +350,7 @@ impl RecordWriter<'_> {
 /// Makes the buffer hold at least `len` bytes.
 fn reserve(block: &mut BlockBuf, len: usize) {
     if block.len() < len {
-        // Double the size, so that pushing many records needs only a logarithmic number of reallocations.
-        block.resize(len.max(block.len() * 2).next_multiple_of(BLOCK_LEN));
+        block.resize(len.next_multiple_of(BLOCK_LEN));
     }
 }
 
@@ -447,17 +435,6 @@ mod tests {
         assert_eq!((front.last(), back.first()), (Zxid(2), Zxid(3)));
         assert_eq!(front.cost() + back.cost(), cost);
         assert_eq!(unseal(front).len() + unseal(back).len(), 3);
-    }
-
-    #[test]
-    fn a_reused_buffer_does_not_leak_old_bytes() {
-        let mut dirty = BlockBuf::zeroed(2 * BLOCK_LEN);
-        dirty.bytes_mut().fill(0xee);
-        let mut builder = BatchBuilder::reuse(dirty);
-        builder.push(Zxid(1), b"abc");
-        let before = Position::start(7, Zxid::ZERO);
-        let (block, _) = builder.finish().expect("one record").seal(7, before, false);
-        assert!(block.bytes()[FRAME_HEADER_LEN + RECORD_HEADER_LEN + 3..].iter().all(|&byte| byte == 0));
     }
 
     #[test]
