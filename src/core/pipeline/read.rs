@@ -376,6 +376,8 @@ impl<'a> Answer<'a> {
         let znode = self.find(&request.path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(znode, Perms::READ)?;
         self.add_watch_if_requested(request, WatchKind::Data);
+        // Growing for the stat would copy a large value again.
+        out.reserve(size_of::<i32>() + znode.data().map_or(0, <[u8]>::len) + Stat::LEN);
         out.put_buffer(znode.data());
         znode.stat().encode(out);
         Ok(())

@@ -1,7 +1,7 @@
 //! The ordered send queue of one connection. It holds packets and streams (snapshots and log ranges). Its last entry
 //! may be a request to close the connection.
 //!
-//! All packets that the replica queues in one turn of its event loop are sent with one system call. A writer task is
+//! The short packets that the replica queues in one turn of its event loop are sent with one system call. A writer task is
 //! only needed for streams, and for data that the kernel does not accept at once. The queue is bounded in bytes. A peer
 //! that reads too slowly is disconnected and synchronizes again later, which is cheaper than buffering for it.
 
@@ -19,9 +19,6 @@ use crate::monitor::meters::SendQueue;
 use crate::rt::clock;
 use crate::rt::executor::{sleep, spawn_local, timeout, yield_now};
 use crate::server::learner_stream::{Piece, Start};
-
-/// Limits how many bytes of queued packets are joined into a single write system call.
-const WRITE_BYTES: usize = 1 << 20;
 
 /// Packets up to this size are copied into a common buffer. A larger packet is written separately.
 const JOIN_BYTES_MAX: usize = 64 << 10;
@@ -191,8 +188,7 @@ impl Outbox {
         let mut bytes = std::mem::take(bytes);
         queue.pop_front();
         while let Some(Item::Bytes(more)) = queue.front()
-            && more.len() <= JOIN_BYTES_MAX
-            && bytes.len() + more.len() <= WRITE_BYTES
+            && bytes.len().max(more.len()) <= JOIN_BYTES_MAX
         {
             bytes.extend_from_slice(more);
             queue.pop_front();

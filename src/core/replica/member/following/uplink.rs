@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::ids::ServerId;
 use crate::replica::common::Common;
 use crate::replica::event::{Action, DialId};
-use crate::replica::member::buffers::take_filled;
+use crate::replica::member::buffers::SendBuffers;
 use crate::replica::member::context::StepDown;
 use crate::storage::apache::{Pushed, SnapReader};
 use crate::time::Instant;
@@ -27,7 +27,7 @@ pub(super) struct Uplink {
     /// The complete snapshot, until it is installed.
     received: Option<Box<SnapReader>>,
     /// Bytes to send at the end of the turn.
-    out: Vec<u8>,
+    out: SendBuffers,
 }
 
 impl Uplink {
@@ -46,7 +46,7 @@ impl Uplink {
             reader: PacketReader::new(packet_bytes_max),
             receiving: None,
             received: None,
-            out: Vec::new(),
+            out: SendBuffers::default(),
         };
         if pause.is_none() {
             uplink.dial(common, leader);
@@ -136,12 +136,12 @@ impl Uplink {
 
     /// Buffers a packet until the next flush.
     pub(super) fn send(&mut self, packet: &QuorumPacket) {
-        packet.encode(&mut self.out);
+        self.out.push(packet);
     }
 
     pub(super) fn flush(&mut self, common: &mut Common) {
-        if !self.out.is_empty() {
-            common.emit(Action::ToLeader(self.dial, take_filled(&mut self.out)));
+        for bytes in self.out.take() {
+            common.emit(Action::ToLeader(self.dial, bytes));
         }
     }
 }

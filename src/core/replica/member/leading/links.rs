@@ -8,7 +8,7 @@ use crate::ids::{ServerId, Zxid};
 use crate::metrics::Measure;
 use crate::replica::common::{Common, SyncKind};
 use crate::replica::event::{Action, LinkId};
-use crate::replica::member::buffers::take_filled;
+use crate::replica::member::buffers::SendBuffers;
 use crate::replica::message::LinkReport;
 use crate::time::WallTime;
 use crate::wire::op::OpCode;
@@ -29,7 +29,7 @@ struct Link {
     reader: PacketReader,
     greeting: Greeting,
     /// Bytes to send at the end of the turn.
-    out: Vec<u8>,
+    out: SendBuffers,
     /// The kind of synchronization in progress, if any. Used for metrics.
     syncing: Option<SyncKind>,
 }
@@ -59,8 +59,8 @@ impl Link {
     }
 
     fn flush(&mut self, common: &mut Common, link: LinkId) {
-        if !self.out.is_empty() {
-            common.emit(Action::ToLink(link, take_filled(&mut self.out)));
+        for bytes in self.out.take() {
+            common.emit(Action::ToLink(link, bytes));
         }
     }
 }
@@ -78,7 +78,10 @@ impl Links {
             queued: 0,
             queued_bytes: 0,
         };
-        self.links.insert(link, Link { report, reader, greeting: Greeting::Awaited, out: Vec::new(), syncing: None });
+        self.links.insert(
+            link,
+            Link { report, reader, greeting: Greeting::Awaited, out: SendBuffers::default(), syncing: None },
+        );
     }
 
     /// Removes the entry of a connection that has closed. Returns whether the entry still existed.
@@ -169,7 +172,7 @@ impl Links {
     /// Buffers a packet until the next flush.
     pub(super) fn send(&mut self, link: LinkId, packet: &QuorumPacket) {
         if let Some(entry) = self.links.get_mut(&link) {
-            packet.encode(&mut entry.out);
+            entry.out.push(packet);
             entry.report.sent += 1;
             entry.report.last_sent = entry.report.last_sent.max(packet.zxid);
         }
@@ -183,7 +186,7 @@ impl Links {
         common.emit(action);
     }
 
-    /// Sends the buffered packets, with one write per learner.
+    /// Sends the buffered packets.
     pub(super) fn flush(&mut self, common: &mut Common) {
         for (link, entry) in &mut self.links {
             entry.flush(common, *link);

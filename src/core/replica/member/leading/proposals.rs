@@ -2,20 +2,22 @@
 
 use std::collections::VecDeque;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 
 use crate::ids::Zxid;
-use crate::replica::member::buffers::take_filled;
 use crate::time::Instant;
 use crate::zab::Leader;
+
+/// Short records share blocks of this size.
+const BLOCK_BYTES: usize = 32 << 10;
 
 /// The records that are applied but not committed.
 #[derive(Default)]
 pub(super) struct Proposals {
-    /// A copy of the open batch's records, stored back to back.
-    open: Vec<u8>,
-    /// The zxid of each record in `open`, and the offset at which the record ends.
-    open_ends: Vec<(Zxid, usize)>,
+    /// Copies of the open batch's records.
+    open: Vec<(Zxid, Bytes)>,
+    /// The unused end of the block that holds the newest copies.
+    block: BytesMut,
     /// The proposed records, in order, kept until they are added to the history. The ZAB leader has its own queue of
     /// these records, but drops them too early for this purpose. It removes each record before it reports the commit,
     /// and it clears the whole queue when it steps down.
@@ -25,20 +27,16 @@ pub(super) struct Proposals {
 impl Proposals {
     /// Copies a record that has joined the open batch, so that the leader can propose the record later.
     pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
-        self.open.extend_from_slice(record);
-        self.open_ends.push((zxid, self.open.len()));
-    }
-
-    /// Takes the open batch's records. They share one buffer.
-    fn take_open(&mut self) -> impl ExactSizeIterator<Item = (Zxid, Bytes)> + use<> {
-        let (records, mut start) = (Bytes::from(take_filled(&mut self.open)), 0);
-        let ends = take_filled(&mut self.open_ends).into_iter();
-        ends.map(move |(zxid, end)| (zxid, records.slice(std::mem::replace(&mut start, end)..end)))
+        if self.block.capacity() < record.len() {
+            self.block = BytesMut::with_capacity(record.len().max(BLOCK_BYTES));
+        }
+        self.block.extend_from_slice(record);
+        self.open.push((zxid, self.block.split().freeze()));
     }
 
     /// Proposes the open batch's records, without waiting for earlier proposals to commit.
     pub(super) fn propose(&mut self, zab: &mut Leader, now: Instant) {
-        let mut records = self.take_open();
+        let mut records = self.open.drain(..);
         while let Some((zxid, record)) = records.next() {
             self.proposed.push_back((zxid, record.clone()));
             let ends_batch = records.len() == 0;
@@ -53,7 +51,6 @@ impl Proposals {
 
     /// Takes all uncommitted records when the leader's term ends.
     pub(super) fn take_all(&mut self) -> Vec<(Zxid, Bytes)> {
-        let open = self.take_open();
-        self.proposed.drain(..).chain(open).collect()
+        self.proposed.drain(..).chain(self.open.drain(..)).collect()
     }
 }
