@@ -25,8 +25,11 @@ use crate::time::Instant;
 
 /// The longest time from the start to the first pass. A server that restarts often would otherwise never have one.
 const FIRST_PASS_AFTER: Duration = Duration::from_secs(600);
-/// The longest time between two checks of the recent segments.
+/// The shortest time between two checks of the recent segments.
 const RECENT_EVERY: Duration = Duration::from_secs(60);
+/// Each slice that a check reads postpones the next check by this time, which makes about a minute for each MiB. A
+/// segment is read from its start, so the checks would otherwise read many times what clients write.
+const RECENT_SLICE_PAUSE: Duration = Duration::from_secs(4);
 
 /// The bytes that one slice reads.
 const SLICE_LEN: usize = 64 << 10;
@@ -203,7 +206,13 @@ impl LogCore {
         let outcome = if self.has_file(reading.kind) { reading.advance(disk, self.log_id) } else { Ok(None) };
         if let Ok(Some((offset, len))) = outcome {
             self.scrub.budget = self.scrub.budget.saturating_sub(len as u64);
-            self.scrub.pass.iter_mut().filter(|_| !reading.is_recent).for_each(|pass| pass.bytes += len as u64);
+            match (&mut self.scrub.schedule, &mut self.scrub.pass) {
+                (Some(schedule), _) if reading.is_recent => {
+                    schedule.recent_at = schedule.recent_at + RECENT_SLICE_PAUSE
+                }
+                (_, Some(pass)) => pass.bytes += len as u64,
+                _ => {}
+            }
             let (file, operation) = (reading.file, Operation::Read { offset, block: BlockBuf::zeroed(len) });
             self.scrub.reading = Some(reading);
             self.submit_background(disk, file, operation, Background::ScrubRead)?;

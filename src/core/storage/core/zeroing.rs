@@ -4,8 +4,8 @@
 //! end of the log. They never overwrite a frame that has been written or is being written.
 //!
 //! Zero-filling saves about 100 µs per frame, whatever the frame's size (see the `fio-profiles` benchmark). But it
-//! writes every byte twice, which costs 500 µs per MiB. For long frames, the cost exceeds the saving
-//! ([`ZEROS_PAY_BELOW`]). Zero-filling then stops until the log is idle again.
+//! writes every byte twice. For long frames, that costs more time and more bytes than the file system's journal
+//! ([`ZEROS_PAY_BELOW`]). Zero-filling then stops until the frames are short again, or the log is idle.
 //!
 //! While clients write, the next segment is zero-filled at a rate proportional to the appends ([`AHEAD_DIVISOR`]).
 //! Zero-filling at full speed would delay the clients. In a measurement, it saturated the device for a third of a
@@ -28,19 +28,22 @@ const ZERO_MARGIN: u64 = 4 << 20;
 /// next segment is then ready before it is needed.
 const AHEAD_DIVISOR: u64 = 8;
 
-/// For frames of at least this length, zero-filling costs more time than it saves.
-const ZEROS_PAY_BELOW: usize = 256 << 10;
+/// For frames of at least this mean length, zero-filling costs more than it saves.
+const ZEROS_PAY_BELOW: usize = 32 << 10;
+
+/// The mean covers about this many frames, so that a short one between long ones starts no zero-filling.
+const MEAN_FRAMES: usize = 16;
 
 pub(super) struct Zeroing {
-    /// Whether the latest frame was short enough for zero-filling to save time.
-    pays_off: bool,
+    /// The moving average of the frames' lengths, in bytes.
+    mean_len: usize,
     /// The buffer of zeros from the last write, kept for reuse by the next write.
     buffer: Option<BlockBuf>,
 }
 
 impl Zeroing {
     pub(super) fn new() -> Self {
-        Self { pays_off: true, buffer: None }
+        Self { mean_len: 0, buffer: None }
     }
 
     /// Resets everything except the buffer, which is reused.
@@ -49,11 +52,11 @@ impl Zeroing {
     }
 
     pub(super) fn pays_off(&self) -> bool {
-        self.pays_off
+        self.mean_len < ZEROS_PAY_BELOW
     }
 
     pub(super) fn record_frame(&mut self, len: usize) {
-        self.pays_off = len < ZEROS_PAY_BELOW;
+        self.mean_len = ((MEAN_FRAMES - 1) * self.mean_len + len) / MEAN_FRAMES;
     }
 }
 
