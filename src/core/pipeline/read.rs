@@ -34,6 +34,7 @@ use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
 use crate::wire::op::OpCode;
 use crate::wire::request::{PathKindRequest, PathWatchRequest, SetWatchesRequest, decode_path};
+use crate::wire::stat::Stat;
 use crate::wire::watch_event::{EventType, put_event_frame};
 
 /// The zxid of the events that `setWatches` sends to a reconnecting client for changes that it missed. Such an event is

@@ -144,6 +144,12 @@ def zoo_binary():
     return os.path.abspath(os.environ.get("ZOO_SERVER", os.path.join(ROOT, "target", "checked", "zoo-server")))
 
 
+def thread_keys(shards):
+    """The threads of a large machine. The replica gets its own, if there are two cores."""
+    cores = sorted(os.sched_getaffinity(0))
+    return {"zoo.shards": shards, "zoo.shard.cores": ",".join(map(str, cores)), "zoo.replica.core": cores[-1], "zoo.log.core": cores[0]}
+
+
 def launched(options, command):
     """Returns a command that runs `command` with these options of launch.py."""
     return [sys.executable, os.path.join(ROOT, "tests", "system", "lib", "launch.py"), *options, "--", *command] if options else command
@@ -195,8 +201,8 @@ class Server:
             "admin.enableServer": "false",
             "4lw.commands.whitelist": "*",
         }
-        if kind == "zoo" and "ZOO_TEST_SHARDS" in os.environ:
-            keys["zoo.shards"] = os.environ["ZOO_TEST_SHARDS"]
+        if kind == "zoo" and "ZOO_TEST_SHARDS" in os.environ and "zoo.shards" not in (config or {}):
+            keys |= thread_keys(os.environ["ZOO_TEST_SHARDS"])
         keys.update(config or {})
         self.keys = {key: value for key, value in keys.items() if value is not None}
         self.secure_port = self.keys.get("secureClientPort")

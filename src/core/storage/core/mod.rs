@@ -79,7 +79,7 @@ use self::segments::Segments;
 use self::snapshots::Snapshots;
 use self::space::LogSpace;
 use self::zeroing::Zeroing;
-use super::disk::{BlockBuf, Completion, Disk};
+use super::disk::{Completion, Disk};
 use super::error::StorageError;
 use super::log::Batch;
 use super::log::format::RECORD_HEADER_LEN;

@@ -356,6 +356,17 @@ fn member(my_id: &str, lines: &str) -> Zoo {
 }
 
 #[test]
+fn members_on_one_host_are_not_pinned() {
+    for (own, other, is_pinned) in
+        [("a", "b", true), ("0.0.0.0", "b", true), ("a", "a", false), ("127.0.0.1", "127.0.0.2", false)]
+    {
+        let zoo = with(&format!("initLimit=10\nsyncLimit=5\nserver.1={own}:2888:3888\nserver.2={other}:2889:3889\n"));
+        fs::create_dir(zoo.dir.path().join("data")).unwrap();
+        assert_eq!(zoo.file("data/myid", "1").load().unwrap().server.cores.log.is_some(), is_pinned, "{own}, {other}");
+    }
+}
+
+#[test]
 fn exposed_quorum_and_election_ports_are_detected() {
     let ports = |hosts: &str, lines: &str| {
         let members = format!("server.1={hosts}:2888:3888\nserver.2=b:2888:3888\n");

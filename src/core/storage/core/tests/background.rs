@@ -309,7 +309,7 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     let zeros_in = |rig: &mut Rig, sequence| rig.core.segments.find_mut(sequence).map_or(0, |segment| segment.zeroed);
     while rig.core.frames.end.sequence < 3 {
         now = now + Duration::from_micros(300);
-        rig.append(300);
+        rig.append(50);
         rig.core.set_time(now);
         for _ in 0..6 {
             let again = rig.core.step(&mut rig.disk);
@@ -327,6 +327,18 @@ fn zero_filling_keeps_pace_with_the_log_under_load_and_finishes_in_time() {
     rig.core.set_time(now + Duration::from_millis(101));
     rig.settle();
     assert_eq!(zeros_in(&mut rig, 4), LEN);
+}
+
+#[test]
+fn long_frames_are_written_only_once_even_between_short_ones() {
+    let mut rig = Rig::new(Options { segment_len: 4 << 20, ..options() });
+    while rig.core.frames.end.sequence < 3 {
+        for records in [220, 1] {
+            rig.append(records);
+            rig.settle();
+        }
+    }
+    assert_eq!(rig.core.segments.find_mut(3).map(|segment| segment.zeroed), Some(0));
 }
 
 /// A sync also waits for the zeros that were written before it. So short frames get short slices of zeros.

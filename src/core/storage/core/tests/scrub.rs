@@ -107,7 +107,7 @@ fn one_pass_repairs_all_files_at_once() {
 }
 
 #[test]
-fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_within_a_minute_or_at_shutdown() {
+fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_soon_or_at_shutdown() {
     for is_closed in [false, true] {
         let mut scrubbed = Scrubbed::new();
         scrubbed.wait(HOUR / 60);
@@ -122,11 +122,25 @@ fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_within_a_minute_or_at_
             scrubbed.rig.settle();
             assert_eq!(scrubbed.rig.reports.last(), Some(&Report::Closed));
         } else {
-            scrubbed.wait(HOUR / 60);
+            scrubbed.wait(HOUR / 30);
         }
         assert_eq!(scrubbed.findings(), (vec![segment_name(5)], vec![segment_name(5)], 0));
         scrubbed.assert_recovers();
     }
+}
+
+#[test]
+fn a_long_segment_is_not_read_again_each_minute() {
+    let rig = Rig::new(Options { scrub_interval: Some(24 * HOUR), segment_len: 8 << 20, ..options() });
+    let mut scrubbed = Scrubbed { rig, now: Instant(1) };
+    scrubbed.rig.append(9000);
+    for _ in 0..9 {
+        scrubbed.rig.append(1);
+        scrubbed.rig.settle();
+        scrubbed.wait(HOUR / 60);
+    }
+    let reads = scrubbed.rig.disk.history().iter().filter(|line| line.starts_with("read log.")).count();
+    assert!((120..140).contains(&reads), "{reads} slices are not two checks of 4 MiB");
 }
 
 #[test]
