@@ -1,6 +1,7 @@
 //! The few calls of etcd's gRPC API that the workloads need. Messages declare only the fields that are used.
 
 use std::error::Error;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use h2::client::SendRequest;
@@ -12,6 +13,14 @@ pub(crate) type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>
 
 /// A gRPC message follows a flag for compression and its length.
 const PREFIX_LEN: usize = 5;
+
+/// HTTP/2's default window is smaller than one large value. The windows of etcd's own client grow to this size.
+const WINDOW_BYTES: u32 = 16 << 20;
+
+/// etcd's errors for writes that it cannot keep up with. ZooKeeper makes such writes wait instead.
+const OVERLOADS: [&str; 2] = ["too many requests", "request timed out"];
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 macro_rules! messages {
     ($($name:ident { $($(#[$field:meta])* $key:ident: $type:ty,)* })*) => {
@@ -43,7 +52,11 @@ impl Client {
     pub(crate) async fn connect(host: &str) -> Result<Self> {
         let stream = TcpStream::connect(host).await?;
         stream.set_nodelay(true)?;
-        let (requests, connection) = h2::client::handshake(stream).await?;
+        let (requests, connection) = h2::client::Builder::new()
+            .initial_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .handshake(stream)
+            .await?;
         tokio::spawn(connection);
         Ok(Self(requests))
     }
@@ -55,11 +68,18 @@ impl Client {
         if found == [Key { key: range.key }] { Ok(()) } else { Err("a read has not found its key".into()) }
     }
 
+    /// Tries again while etcd is overloaded.
     pub(crate) async fn put(&self, key: Vec<u8>, value: Vec<u8>) -> Result<()> {
-        self.call("etcdserverpb.KV/Put", &Put { key, value }).await.map(|Empty {}| ())
+        let put = Put { key, value };
+        loop {
+            match self.call("etcdserverpb.KV/Put", &put).await {
+                Err(error) if OVERLOADS.iter().any(|text| error.to_string().contains(text)) => {}
+                result => return result.map(|Empty {}| ()),
+            }
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
     }
 
-    /// etcd accepts 128 keys.
     pub(crate) async fn put_all(&self, keys: impl Iterator<Item = Vec<u8>>, value: &[u8]) -> Result<()> {
         let success = keys.map(|key| Operation { put: Some(Put { key, value: value.to_vec() }) }).collect();
         self.call("etcdserverpb.KV/Txn", &Txn { success }).await.map(|Empty {}| ())

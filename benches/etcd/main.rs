@@ -23,6 +23,9 @@ use client::{Client, Result};
 /// etcd's default limit for the operations of a transaction.
 const TXN_KEYS: u64 = 128;
 
+/// Keeps a transaction below etcd's default limit of 1.5 MiB for a request.
+const TXN_VALUE_BYTES: u64 = 1 << 20;
+
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Workload {
     /// Creates the keys.
@@ -105,12 +108,13 @@ impl Run {
     }
 
     async fn prepare(&self, client: Client) -> Result<()> {
+        let count = (TXN_VALUE_BYTES / self.args.data.max(1) as u64).clamp(1, TXN_KEYS);
         loop {
-            let first = self.begun.fetch_add(TXN_KEYS, Ordering::Relaxed);
+            let first = self.begun.fetch_add(count, Ordering::Relaxed);
             if first >= self.args.keys {
                 return Ok(());
             }
-            client.put_all((first..self.args.keys.min(first + TXN_KEYS)).map(key), &self.value()).await?;
+            client.put_all((first..self.args.keys.min(first + count)).map(key), &self.value()).await?;
         }
     }
 
