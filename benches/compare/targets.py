@@ -22,10 +22,23 @@ from benches.compare.lib.begin import set_up
 from benches.compare.lib.figures import plain
 from benches.compare.lib.measurement import MET, MISSED, Run
 from benches.compare.lib.sides import server_binary
-from benches.compare.topics import applications, backup, damage, distance, failover, floods, large_trees, matrix, scaling, sessions, writes
+from benches.compare.topics import (
+    applications,
+    backends,
+    backup,
+    damage,
+    distance,
+    failover,
+    floods,
+    large_trees,
+    matrix,
+    scaling,
+    sessions,
+    writes,
+)
 from tests.system.lib.servers import check_no_deaths
 
-TOPICS = (writes, large_trees, backup, damage, sessions, scaling, floods, failover, distance, matrix, applications)
+TOPICS = (writes, large_trees, backup, damage, sessions, scaling, backends, floods, failover, distance, matrix, applications)
 MEASUREMENTS = {each.__name__.replace("_", "-"): each for topic in TOPICS for each in topic.MEASUREMENTS}
 
 
