@@ -11,7 +11,6 @@ import os
 import shutil
 import subprocess
 import tempfile
-import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -25,9 +24,10 @@ from tests.system.lib.ensemble import NETWORKS
 from tests.system.lib.servers import launched, spawn_child
 from tests.system.lib.wait import wait_for
 
-ETCD = os.path.join(TEST_ENV, "etcd", "etcd")
+ETCD = shutil.which("etcd") or os.path.join(TEST_ENV, "etcd", "etcd")
 # From this many cores on, the load generator and each server get their own.
 DIVIDED_CORES_MIN = 8
+SNAPSHOTS_KEPT = 3
 
 
 def place_of(core):
@@ -53,39 +53,31 @@ def on_cores(cores):
 class Contender:
     """Subclasses add `hosts`, `pids`, `network`, `leader`, `start`, `kill`, `writer`, `prepare`, `generate` and `close`."""
 
-    def __init__(self, count, keys, load_command):
-        self.ids, self.keys = list(range(1, count + 1)), keys
+    def __init__(self, count, keys, data, load_command):
+        self.ids, self.tree = list(range(1, count + 1)), {"keys": keys, "data": data}
         load_cores, self.cores = divide_cores(count)
         self.threads = len(load_cores) if load_cores not in self.cores else 1
         self.load = Load(server_binary(), os.path.join(os.environ["ZOO_TEST_TMP"], "json"), launched(on_cores(load_cores), load_command))
 
     def run(self, workload, seconds, warm_up):
-        """Returns the result of the load generator, and the servers' CPU time per operation."""
+        """Returns the result of the load generator."""
         hosts = self.hosts
         if workload.to_follower:
             hosts = [hosts[self.leader() % len(hosts)]]
         options = {"duration": f"{round(seconds * 1000)}ms", "warm_up": f"{round(warm_up * 1000)}ms", **workload.options}
         if workload.command not in ("lock", "watch"):
-            options |= {"keys": self.keys, "data": DATA_BYTES, "threads": min(self.threads, options["connections"])}
-        before = self.cpu_seconds()
-        result = self.generate(workload.command, hosts, options)
-        result["cpu_us"] = (self.cpu_seconds() - before) * 1e6 / max(1, result["per_second"] * (seconds + warm_up))
-        return result
-
-    def cpu_seconds(self):
-        # This is the id that clock_getcpuclockid(3) returns. The clock also counts threads that have ended.
-        return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
+            options = self.tree | {"threads": min(self.threads, options["connections"])} | options
+        return self.generate(workload.command, hosts, options)
 
     def resident_bytes(self):
         return max(resident_bytes(pid)[0] for pid in self.pids)
 
 
 class ZooKeeper(Contender):
-    """Apache's server or ours. `backend` is the value of `zoo.io`, or None for Apache's."""
+    """Apache's server or ours: `kind` is "apache" or "zoo"."""
 
-    def __init__(self, count, keys, network, backend=None):
-        super().__init__(count, keys, [server_binary(), "bench"])
-        kind, config = ("zoo", {"zoo.io": backend}) if backend else ("apache", {})
+    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None):
+        super().__init__(count, keys, data, [server_binary(), "bench"])
         if count == 1:
             self.servers = One(kind, config)
             self.members = [self.servers.server]
@@ -100,11 +92,20 @@ class ZooKeeper(Contender):
     pids = property(lambda self: self.servers.pids)
 
     def prepare(self):
-        self.load.prepare(self.hosts, keys=self.keys, data=DATA_BYTES)
+        self.load.prepare(self.hosts, **self.tree)
 
     def generate(self, command, hosts, options):
         znodes = {"reuse": True} if "keys" in options else {"root": "/recipe"}
-        return self.load.run(command, hosts, name=command, **options, **znodes)
+        result = self.load.run(command, hosts, name=command, **options, **znodes)
+        self.purge()
+        return result
+
+    def purge(self):
+        """Deletes Apache's old snapshots, which would fill the disk. Apache itself purges once an hour at most."""
+        for member in self.members:
+            snapshots = sorted(Path(member.data_folder).glob("version-2/snapshot.*"), key=lambda file: int(file.suffix[1:], 16))
+            for file in snapshots[:-SNAPSHOTS_KEPT]:
+                file.unlink()
 
     def leader(self):
         return self.servers.ensemble.wait_settled(START_SECONDS_MAX)
@@ -139,10 +140,10 @@ class ZooKeeper(Contender):
 
 
 class Etcd(Contender):
-    def __init__(self, count, keys, network):
-        super().__init__(count, keys, [bench_binary("etcd", "ZOO_ETCD_BENCH")])
+    def __init__(self, count, keys, data=DATA_BYTES, network="loopback"):
+        super().__init__(count, keys, data, [bench_binary("etcd", "ZOO_ETCD_BENCH")])
         self.folder = tempfile.mkdtemp(prefix="etcd-", dir=os.environ["ZOO_TEST_TMP"])
-        self.network, self.processes = NETWORKS[network if count > 1 else "loopback"](self.ids), {}
+        self.network, self.processes = NETWORKS[network](self.ids), {}
         try:
             for identity in self.ids:
                 self.start(identity)
@@ -160,7 +161,7 @@ class Etcd(Contender):
     def start(self, identity):
         clients, peers = (f"http://{self.address(identity, port)}" for port in (0, 1))
         cluster = ",".join(f"{each}=http://{self.address(each, 1)}" for each in self.ids)
-        # etcd keeps all old values unless it is told otherwise, and would soon reach its quota.
+        # etcd keeps all old values. This quota holds those of one part, so no measurement pays for a compaction.
         options = {
             "name": identity,
             "data-dir": os.path.join(self.folder, str(identity)),
@@ -170,7 +171,6 @@ class Etcd(Contender):
             "listen-peer-urls": peers,
             "initial-advertise-peer-urls": peers,
             "quota-backend-bytes": 8 << 30,
-            "auto-compaction-retention": "1h",
             "logger": "zap",
             "log-level": "error",
         }
@@ -218,7 +218,7 @@ class Etcd(Contender):
             yield self.ask(identity, "kv/put", {"key": key}, 0.1) is not None
 
     def prepare(self):
-        self.load.start_command("prepare", self.hosts, "prepare", {"keys": self.keys, "data": DATA_BYTES, "connections": 8}).result()
+        self.load.start_command("prepare", self.hosts, "prepare", self.tree | {"connections": 8}).result()
         # After large transactions, etcd 3.4 allocates a large buffer for every read, until it restarts.
         for identity in self.ids:
             self.kill(identity)

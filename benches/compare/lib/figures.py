@@ -1,5 +1,7 @@
 """Formats figures and tables."""
 
+import statistics
+
 
 def number(value):
     """Formats three significant digits with thousands separators: 1,380,000; 23.4; 0.0512."""
@@ -20,6 +22,12 @@ def with_unit(value, unit):
     if unit == "bytes":
         return f"{number(value / 2**20)} MiB" if value < 2**30 else f"{number(value / 2**30)} GiB"
     return f"{number(value)} {unit}".strip()
+
+
+def spread(values, unit=""):
+    """Formats the median, the lowest and the highest: 2.5 ms (2.1 to 13). The unit is fixed, so that cells can be compared."""
+    median = f"{number(statistics.median(values))} {unit}".strip()
+    return f"{median} ({number(min(values))} to {number(max(values))})" if len(values) > 1 else median
 
 
 def markdown(header, rows):

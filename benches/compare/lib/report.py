@@ -3,15 +3,19 @@
 import statistics
 from pathlib import Path
 
-from benches.compare.lib import machine, plot
+from benches.compare.lib import machine, plot, threads
 from benches.compare.lib import workloads as work
-from benches.compare.lib.figures import markdown, with_unit
+from benches.compare.lib.figures import markdown, spread
+from benches.compare.lib.sides import HEAP
 from tests.system import ROOT
 
 OURS, APACHE, ETCD = SIDES = ("zoo_server", "Apache ZooKeeper", "etcd")
-BACKENDS = ("io_uring", "epoll")
 BEGIN, END = "<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
-HEADLINES = [work.LONE_WRITE, work.LOCK, *work.READS, work.WATCH, work.PIPELINED_READS, work.PIPELINED_WRITES, *work.WORKLOADS[3]]
+HEADLINES = [work.LONE_WRITE, work.READS, work.PIPELINED_READS, work.PIPELINED_WRITES, work.PIPELINED_WRITES_THREE]
+LEGEND = (
+    "A cell has the median of the rounds, then the lowest and the highest. "
+    f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
+)
 MISSING = "not measured"
 
 
@@ -24,8 +28,8 @@ def seconds_of(run):
 FIGURES = {
     "Mean": (lambda run: run["per_second"], "/s"),
     "Worst second": (lambda run: min(seconds_of(run)), "/s"),
-    "p99": (lambda run: run["latency_us"]["p99"], "us"),
-    "p99.9": (lambda run: run["latency_us"]["p999"], "us"),
+    "p99": (lambda run: run["latency_us"]["p99"] / 1000, "ms"),
+    "p99.9": (lambda run: run["latency_us"]["p999"] / 1000, "ms"),
 }
 
 
@@ -36,8 +40,9 @@ def median(runs, figure):
 def cell(runs, figure, unit):
     if not runs:
         return MISSING
-    value = median(runs, figure)
-    return with_unit(value, unit) if value or unit != "us" else "no response"
+    values = [figure(run) for run in runs]
+    # A round without any response reports a latency of 0.
+    return spread(values, unit) if all(values) or unit != "ms" else "no response"
 
 
 def typical(runs):
@@ -45,17 +50,33 @@ def typical(runs):
     return sorted(runs, key=lambda run: run["per_second"])[len(runs) // 2]
 
 
+def conditions(part):
+    options = part["options"]
+    length = f", with {options['seconds']} s for each measurement" if options["seconds"] else ""
+    warning = " This is a smoke test, whose figures mean nothing." * options["quick"]
+    return (
+        f"Measured on {machine.in_words(part['machine'])}. The usual tree has {options['keys']:,} znodes of "
+        f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}{length}.{warning}"
+    )
+
+
 class Report:
-    def __init__(self, results):
-        self.results = results
+    def __init__(self, parts):
+        """`parts` has the results of each part, by its name. They may come from different runs."""
+        self.parts = parts
+        self.results = {
+            table: {row: of for part in parts.values() for row, of in part.get(table, {}).items()}
+            for table in ("workloads", "memory", "pauses", "threads")
+        }
 
     def about(self):
-        options = self.results["options"]
-        warning = "This is a smoke test, whose figures mean nothing. " * options["quick"]
-        return (
-            f"{warning}Measured on {machine.in_words(self.results['machine'])}. The tree has {options['keys']:,} znodes of "
-            f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}, with {options['seconds']:g} s for each measurement."
-        )
+        """The paragraphs before the tables."""
+        runs, missing = {}, []
+        for name, part in self.parts.items():
+            runs.setdefault(conditions(part), []).append(name)
+            missing += part["missing"] + [f"the rest of the part “{name}”"] * (not part["is_finished"])
+        described = [f"{text} Parts: {', '.join(names)}." for text, names in runs.items()]
+        return [*described, LEGEND, *(f"Not measured: {what}." for what in missing)]
 
     def workloads(self):
         rows = [
@@ -66,24 +87,16 @@ class Report:
         return "Throughput and latency", ["Workload", "Server", *FIGURES], rows
 
     def others(self):
-        rows = [[name, *(cell(of["values"].get(side), float, of["unit"]) for side in SIDES)] for name, of in self.results["others"].items()]
+        rows = [
+            [name, *(cell(of.get(side), float, unit) for side in SIDES)]
+            for table, unit in (("memory", "MiB"), ("pauses", "s"))
+            for name, of in self.results[table].items()
+        ]
         return "Failures and resources", ["Figure", *SIDES], rows
 
-    def backends(self):
-        rows = []
-        for name, of in self.results["backends"].items():
-            if all(of.get(backend) for backend in BACKENDS):
-                row = [name, *(cell(of[backend], *FIGURES["Mean"]) for backend in BACKENDS)]
-                for figure in ("per_second", "cpu_us"):
-                    ratios = [ring[figure] / epoll[figure] for ring, epoll in zip(*(of[backend] for backend in BACKENDS))]
-                    row.append(f"{statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
-                rows.append(row)
-        options = self.results["options"]
-        title = f"io_uring against epoll (rounds: {options['backend_rounds']}, of {options['backend_seconds']:g} s each)"
-        return title, ["Workload", *BACKENDS, "Ratio of the rates", "Ratio of the CPU time per operation"], rows
-
     def tables(self):
-        return [table for table in (self.workloads(), self.others(), self.backends(), *self.results["fio"]) if table[2]]
+        fio = self.parts.get("fio", {}).get("fio", [])
+        return [table for table in (self.workloads(), self.others(), *threads.tables(self.results["threads"]), *fio) if table[2]]
 
     def runs(self, name):
         of = self.results["workloads"][name]
@@ -106,13 +119,11 @@ class Report:
         return plot.lines(f"{name}: latency by percentile", "percentile", "milliseconds", series, plot.Percentiles)
 
     def text(self):
-        parts = [self.about(), *(f"Not measured: {what}." for what in self.results["missing"])]
-        return "\n\n".join(parts + [f"### {title}\n\n{markdown(header, rows)}" for title, header, rows in self.tables()])
+        return "\n\n".join(self.about() + [f"### {title}\n\n{markdown(header, rows)}" for title, header, rows in self.tables()])
 
     def page(self):
         parts = [
-            plot.paragraph(self.about()),
-            *(plot.paragraph(f"Not measured: {what}.") for what in self.results["missing"]),
+            *map(plot.paragraph, self.about()),
             plot.paragraph("“32 × 32” means 32 connections with 32 outstanding requests each. benches/README.md has the method."),
         ]
         for title, header, rows in self.tables():
@@ -133,7 +144,9 @@ class Report:
             ]
 
         rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
-        return markdown(["", *SIDES], rows + self.others()[2])
+        facts = self.parts["one"]["machine"]
+        table = markdown(["", OURS, f"{APACHE} {facts['apache']}", facts["etcd"]], rows + self.others()[2])
+        return f"{table}\n\n{LEGEND}"
 
     def write_readmes(self):
         for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, field
 
 DATA_BYTES = 100
+LARGE_BYTES = 100_000
 
 
 @dataclass(frozen=True)
@@ -10,6 +11,7 @@ class Workload:
     name: str
     command: str  # the workload of `zoo-server bench`
     options: dict = field(hash=False)
+    seconds: int = 10
     to_follower: bool = False  # otherwise the connections are spread over all servers
 
     @property
@@ -23,16 +25,22 @@ def clients(connections, outstanding=1):
 
 LONE_WRITE = Workload("One write at a time", "set", clients(1))
 LOCK = Workload("Lock, 8 contenders", "lock", clients(8))
-READS = [Workload(f"Reads, {count:,} × 1", "get", clients(count)) for count in (64, 1000, 10_000)]
+READS = Workload("Reads, 64 × 1", "get", clients(64))
+MANY_READERS = Workload("Reads, 10,000 × 1", "get", clients(10_000))
 WATCH = Workload("Watch events, 1,000 watchers", "watch", {"watchers": 1000})
-FIXED_RATE = Workload("10,000 requests/s, 20 % writes", "mix", clients(32, 64) | {"rate": 10_000, "write_percent": 20})
+FIXED_RATE = Workload("10,000 requests/s, 20 % writes", "mix", clients(32, 64) | {"rate": 10_000, "write_percent": 20}, seconds=20)
 PIPELINED_READS = Workload("Reads, 32 × 32", "get", clients(32, 32))
-PIPELINED_WRITES = Workload("Writes, 32 × 32", "set", clients(32, 32))
 LONE_WRITE_THREE = Workload("Three servers, one write at a time", "set", clients(1), to_follower=True)
-PIPELINED_WRITES_THREE = Workload("Three servers, writes, 32 × 32", "set", clients(32, 32))
 
-# By the number of servers.
-WORKLOADS = {
-    1: [LONE_WRITE, LOCK, *READS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES],
-    3: [LONE_WRITE_THREE, PIPELINED_WRITES_THREE],
-}
+# These run long enough to include one of our snapshots, which are up to two million writes apart.
+PIPELINED_WRITES = Workload("Writes, 32 × 32", "set", clients(32, 32), seconds=20)
+MIXED = Workload("200 × 100, half of them writes", "mix", clients(200, 100) | {"write_percent": 50}, seconds=20)
+PIPELINED_WRITES_THREE = Workload("Three servers, writes, 32 × 32", "set", clients(32, 32), seconds=30)
+
+LARGE_READS = Workload("Three servers, reads of 100 KB, 16 × 4", "get", clients(16, 4))
+LARGE_WRITES = Workload("Three servers, writes of 100 KB, 16 × 4", "set", clients(16, 4), seconds=15)
+# A warm-up with large writes would fill the disk.
+SMALL_VALUES = Workload("Small values", "mix", clients(16, 4) | {"write_percent": 50, "data": DATA_BYTES, "root": "/small"})
+
+ONE_SERVER = [LONE_WRITE, LOCK, READS, MANY_READERS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES, MIXED]
+THREE_SERVERS = [LONE_WRITE_THREE, PIPELINED_WRITES_THREE]

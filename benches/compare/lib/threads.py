@@ -1,0 +1,91 @@
+"""The CPU time and the wake-ups of our server's threads, and a model of larger machines that follows from them."""
+
+import re
+import statistics
+import time
+from collections import Counter
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+
+from benches.compare.lib import workloads as work
+from benches.compare.lib.figures import spread
+
+SHARD_COUNTS = (1, 8, 30)
+MODEL_CORES = (8, 16, 32)
+# Only the pipelined writes need time, to include a snapshot.
+WORKLOADS = [
+    *(replace(each, seconds=3) for each in (work.LONE_WRITE, work.READS, work.PIPELINED_READS)),
+    replace(work.PIPELINED_WRITES, seconds=10),
+]
+# By the thread's name, without its number.
+GROUPS = {"zoo-shard": "shards", "zoo-replica": "replica", "zoo-log": "log"}
+
+
+def layout(shards, cores):
+    """Returns the keys that give the replica a thread of its own. On a shard's core, it would join that shard."""
+    replica, log, *rest = cores if len(cores) > 2 else [cores[0], *cores]
+    return {"zoo.shards": shards, "zoo.replica.core": replica, "zoo.log.core": log, "zoo.shard.cores": ",".join(map(str, rest))}
+
+
+def field(file, name):
+    return int(re.search(rf"^{name}:\s*(\d+)", file.read_text(), re.MULTILINE)[1])
+
+
+def counters(pid):
+    # This is the id that clock_getcpuclockid(3) returns. The clock also counts threads that have ended.
+    found = Counter({"process us": time.clock_gettime(~pid << 3 | 2) * 1e6})
+    for thread in Path(f"/proc/{pid}/task").iterdir():
+        with suppress(FileNotFoundError, ProcessLookupError):  # helper threads come and go
+            if group := GROUPS.get((thread / "comm").read_text().rstrip("-0123456789\n")):
+                found[f"{group} us"] += int((thread / "schedstat").read_text().split()[0]) / 1000
+                found[f"{group} wake-ups"] += field(thread / "status", "voluntary_ctxt_switches")
+                # Shards and the replica call write(2) only on eventfds. The log thread also writes to files.
+                found["calls"] += field(thread / "io", "syscw") if group != "log" else 0
+    assert found["replica us"], "the kernel reports no CPU time for a replica thread"
+    return found
+
+
+def costs(server, workload, seconds):
+    """Runs the workload, and returns by how much each counter grows per operation."""
+    before = counters(*server.pids)
+    operations = server.run(workload, seconds, 0)["operations"]
+    return {name: (value - before[name]) / operations for name, value in counters(*server.pids).items()}
+
+
+def cells(runs, names, unit=""):
+    return [spread([round(run[name], 2) for run in runs], unit) for name in names]
+
+
+def cpu_table(results):
+    names = [f"{group} us" for group in (*GROUPS.values(), "process")]
+    rows = [[name, shards, *cells(runs, names, "µs")] for name, of in results.items() for shards, runs in of.items()]
+    return "CPU time per operation and thread", ["Workload", "Shards", "All shards", "Replica", "Log", "Whole process"], rows
+
+
+def wake_up_table(results):
+    names = [*(f"{group} wake-ups" for group in GROUPS.values()), "calls"]
+    rows = [[shards, *cells(runs, names)] for shards, runs in results.get(work.LONE_WRITE.name, {}).items()]
+    return "Wake-ups per lone write", ["Shards", "All shards", "Replica", "Log", "Wake-up calls by shards and replica"], rows
+
+
+def estimate(by_shards, cores):
+    """The rate at which the busiest thread fills its core. The costs are those of the next larger number of shards."""
+    shards = cores - 2
+    runs = by_shards[str(min(count for count in SHARD_COUNTS if count >= shards))]
+    busiest = [max((run["shards us"] / shards, "shards"), (run["replica us"], "replica"), (run["log us"], "log")) for run in runs]
+    # A model deserves no more than two digits.
+    rates = [float(f"{1e6 / us:.2g}") for us, _ in busiest]
+    return f"{spread(rates, '/s')}, limit: {statistics.median_low(busiest)[1]}"
+
+
+def model_table(results):
+    # A lone write waits for the disk, and not for a core.
+    modeled = {name: of for name, of in results.items() if name != work.LONE_WRITE.name and len(of) == len(SHARD_COUNTS)}
+    rows = [[name, *(estimate(of, cores) for cores in MODEL_CORES)] for name, of in modeled.items()]
+    return "One server with more cores: a model, not a measurement", ["Costs as in", *(f"{cores} cores" for cores in MODEL_CORES)], rows
+
+
+def tables(results):
+    """`results` has the `costs` of each round, by the workload's name and the number of shards."""
+    return [table(results) for table in (cpu_table, wake_up_table, model_table)]
