@@ -1,6 +1,7 @@
 """Measures log efficiency: it alternates our log's appends with fio's writes of the same length on one file system.
 
     fio-profiles/run                              all profiles, about 8 minutes
+    fio-profiles/run --only latency               what to expect from a disk; builds nothing
     fio-profiles/run --only efficiency --rounds 5 --seconds 2
     fio-profiles/run --folder /mnt/nvme/bench     on that device (default: target/ of this clone)
 
@@ -18,6 +19,8 @@ is that of the per-round ratios.
 """
 
 import argparse
+import configparser
+import io
 import json
 import os
 import shutil
@@ -26,13 +29,16 @@ import subprocess
 import sys
 
 from benches.binaries import bench_binary
-from benches.compare.lib.figures import plain
+from benches.compare.lib.figures import number, plain, with_unit
 from tests.system import ROOT
 
 SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
 TARGET = 0.9
 SNAPSHOT_MIB = 256
-SECTIONS = ("efficiency", "forms", "snapshot", "read")
+SECTIONS = ("latency", "efficiency", "forms", "snapshot", "read")
+PERCENTILES = (50, 99, 99.9)
+# A batch of this length holds at least this many writes of 100 bytes, with their paths and headers.
+BATCH, BATCH_WRITES = 64 << 10, 256
 
 
 def name_of(size):
@@ -44,6 +50,15 @@ def file_size(size):
     return 1 << 30 if size >= 256 << 10 else 256 << 20
 
 
+def milliseconds(seconds):
+    return f"{round(seconds * 1000)}ms"
+
+
+def on_written(size):
+    """The options of a job that uses the shared file, in blocks of this size."""
+    return {"filename": "written", "unlink": 0, "bs": size, "size": file_size(size)}
+
+
 class Bench:
     def __init__(self, args):
         self.folder = os.path.abspath(args.folder)
@@ -52,7 +67,7 @@ class Bench:
         self.chrt = ["chrt", "-f", "50"]
         if subprocess.run(self.chrt + ["true"], capture_output=True).returncode != 0:
             self.chrt = []
-        self.binary = bench_binary("log", "ZOO_LOG_BENCH")
+        self.binary = None
 
     def path(self, name):
         return os.path.join(self.folder, name)
@@ -61,45 +76,42 @@ class Bench:
         self.tables.append((title, header, rows))
         print(f"\n{title}\n{plain(header, rows)}", flush=True)
 
-    def write_file(self):
-        """Creates a file and writes every block."""
+    def prepare(self):
+        """Builds the log's benchmark, and writes every block of a file that the runs of fio share."""
+        free = shutil.disk_usage(self.folder).free
+        if free < 8 << 30:
+            sys.exit(f"fio-profiles/run: 8 GiB are needed in {self.folder}, {free >> 30} are free")
+        self.binary = bench_binary("log", "ZOO_LOG_BENCH")
         subprocess.run(
             ["dd", "if=/dev/zero", f"of={self.path('written')}", "bs=1M", "count=1024", "oflag=direct", "conv=fsync", "status=none"],
             check=True,
         )
 
-    def fio(self, profile, section=None, size=4096, whole=None):
-        """The jobs of one run, by name."""
-        environment = dict(
-            os.environ,
-            FOLDER=self.folder,
-            BS=str(size),
-            SIZE=str(whole or file_size(size)),
-            SECONDS_A_RUN=f"{round(self.seconds * 1000)}ms",
-        )
-        command = self.chrt + ["fio", "--output-format=json"]
-        command += [f"--section={section}"] if section else []
-        run = subprocess.run(command + [os.path.join(ROOT, "fio-profiles", profile)], env=environment, capture_output=True, text=True)
+    def fio(self, profile, **jobs):
+        """Runs these jobs of a profile, each with its changed options. Returns their results by name."""
+        # A job file has no defaults for variables, and it overrides the command line. So fio gets a changed copy.
+        config, text = configparser.ConfigParser(interpolation=None, allow_no_value=True), io.StringIO()
+        config.read(os.path.join(ROOT, "fio-profiles", profile))
+        config.read_dict({"global": {"runtime": milliseconds(self.seconds)}, **jobs})
+        config.write(text, space_around_delimiters=False)
+        command = [*self.chrt, "fio", "--output-format=json", *(f"--section={name}" for name in jobs), "-"]
+        run = subprocess.run(command, input=text.getvalue(), cwd=self.folder, capture_output=True, text=True)
         if run.returncode != 0:
-            sys.exit(f"fio-profiles/run: fio {profile} {section or ''} failed:\n{run.stdout}{run.stderr}")
+            sys.exit(f"fio-profiles/run: fio {profile} {' '.join(jobs)} failed:\n{run.stdout}{run.stderr}")
         # fio may print notes before the JSON.
         return {job["jobname"]: job for job in json.loads(run.stdout[run.stdout.index("{") :])["jobs"]}
 
     def appends(self, profile, section, size):
-        return self.fio(profile, section, size)[section]["write"]["iops"]
+        return self.fio(profile, **{section: on_written(size)})[section]["write"]["iops"]
 
     def written(self, section, size):
         """Rate, and median microseconds of one durable append."""
-        job = self.fio("append-written.fio", section, size)[section]
+        job = self.fio("append-written.fio", **{section: on_written(size)})[section]
         sync = job["sync"]["lat_ns"].get("percentile", {}).get("50.000000", 0)
         return job["write"]["iops"], (job["write"]["clat_ns"]["percentile"]["50.000000"] + sync) / 1000
 
     def reserved(self, section, size):
-        if os.path.exists(self.path("reserved")):
-            os.remove(self.path("reserved"))
-        rate = self.fio("append-reserved.fio", section, size, 4 << 30)[section]["write"]["iops"]
-        os.remove(self.path("reserved"))
-        return rate
+        return self.fio("append-reserved.fio", **{section: {"bs": size, "size": "4g"}})[section]["write"]["iops"]
 
     def ours(self, *arguments):
         folder = self.path("ours")
@@ -140,14 +152,40 @@ def middle(rates):
     return statistics.median(rates)
 
 
+def percentile(writes, percent):
+    """Formats a percentile of a job's writes, unless they are too few to have one."""
+    if writes["total_ios"] * (100 - percent) < 100:
+        return "unknown"
+    return with_unit(writes["clat_ns"]["percentile"][f"{percent:f}"] / 1000, "us")
+
+
+def latency(bench, rounds):
+    """Shows the latency of durable appends. Returns what a server can expect from this disk, in one line."""
+    # Percentiles cannot be added or averaged. So this is one long run with DSYNC, where an append is a single call.
+    runtime = milliseconds(3 * rounds * bench.seconds)
+    found = {size: bench.fio("append-written.fio", dsync={"bs": size, "runtime": runtime})["dsync"]["write"] for size in (4096, BATCH)}
+    rows = [
+        [name_of(size), f"{writes['iops']:,.0f} /s", *(percentile(writes, each) for each in PERCENTILES)] for size, writes in found.items()
+    ]
+    bench.show("Latency of one durable append by fio", ["Append", "Rate", *(f"p{each}" for each in PERCENTILES)], rows)
+    if any("unknown" in row for row in rows):
+        print("There were too few appends for some percentiles: raise --seconds.")
+    _, lone, p50, p99, p999 = rows[0]
+    return (
+        f"Expect from this disk a commit latency of {p50} (p99 {p99}, p99.9 {p999}), and a write rate of up to {lone} "
+        f"for a single writer, or {number(found[BATCH]['iops'] * BATCH_WRITES)} /s in batches of {BATCH_WRITES}, "
+        "before the costs of CPU and network."
+    )
+
+
 def efficiency(bench, rounds):
     names = ("fdatasync", "dsync", "ours", "lone", "as it runs")
     rates = {size: {name: [] for name in names} for size in SIZES}
     times = {size: {name: [] for name in names} for size in SIZES}
     form = None
-    for number in range(rounds):
+    for turn in range(rounds):
         # Reverse the order of the sizes in every other round, so that drift affects all sizes equally.
-        for size in SIZES if number % 2 == 0 else reversed(SIZES):
+        for size in SIZES if turn % 2 == 0 else reversed(SIZES):
 
             def note(name, rate, time):
                 rates[size][name].append(rate)
@@ -223,7 +261,9 @@ def snapshot(bench, rounds):
     rates = {name: [] for name in names}
     for _ in range(rounds):
         rates["fio alone"].append(bench.appends("append-written.fio", "fdatasync", 4096))
-        rates["fio beside"].append(bench.fio("snapshot-beside-log.fio")["log"]["write"]["iops"])
+        rates["fio beside"].append(
+            bench.fio("snapshot-beside-log.fio", log=on_written(4096), snapshot={"size": SNAPSHOT_MIB << 20})["log"]["write"]["iops"]
+        )
         rates["ours alone"].append(bench.ours("append", "--frame", 4096)["frames_per_second"])
         beside = bench.ours("append", "--frame", 4096, "--snapshot-mib", SNAPSHOT_MIB)
         rates["ours beside"].append(beside["frames_per_second"])
@@ -238,7 +278,7 @@ def snapshot(bench, rounds):
 def read(bench, rounds):
     rates = {"fio": [], "ours": []}
     for _ in range(rounds):
-        rates["fio"].append(bench.fio("recovery-read.fio")["read"]["read"]["bw_bytes"])
+        rates["fio"].append(bench.fio("recovery-read.fio", read=on_written(1 << 20) | {"size": "256m"})["read"]["read"]["bw_bytes"])
         rates["ours"].append(bench.ours("read")["bytes_per_second"])
     fio, ours = middle(rates["fio"]), middle(rates["ours"])
     bench.show(
@@ -259,23 +299,23 @@ def main():
     if not shutil.which("fio"):
         subprocess.run([os.path.join(ROOT, "tests/system/lib/setup"), "--bench"], check=True)
     bench = Bench(args)
-    free = shutil.disk_usage(bench.folder).free
-    if free < 8 << 30:
-        sys.exit(f"fio-profiles/run: 8 GiB are needed in {bench.folder}, {free >> 30} are free")
     print(bench.machine(), flush=True)
-    bench.write_file()
     result, short = {"machine": bench.machine(), "tables": bench.tables}, []
     sections = args.only or SECTIONS
     try:
+        if "latency" in sections:
+            result["expectation"] = latency(bench, args.rounds)
+            print(f"\n{result['expectation']}", flush=True)
+        if set(sections) != {"latency"}:
+            bench.prepare()
         if "efficiency" in sections:
             result["efficiency"], short = efficiency(bench, args.rounds)
         for name, section in (("forms", forms), ("snapshot", snapshot), ("read", read)):
             if name in sections:
                 result[name] = section(bench, args.rounds)
     finally:
-        for name in ("written", "reserved", "snapshot"):
-            if os.path.exists(bench.path(name)):
-                os.remove(bench.path(name))
+        if os.path.exists(bench.path("written")):
+            os.remove(bench.path("written"))
     with open(bench.path("result.json"), "w") as file:
         json.dump(result, file, indent=1)
     print(f"\nEvery round's figures: {bench.path('result.json')}")

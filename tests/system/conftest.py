@@ -89,6 +89,7 @@ NEEDS = {
     "chromium": Need(programs("chromium"), "install chromium"),
     "prometheus": Need(files(f"{TEST_ENV}/prometheus/promtool"), "run tests/system/lib/setup"),
     "debhelper": Need(programs("dh", "dpkg-buildpackage"), "install debhelper and build-essential"),
+    "fio": Need(programs("fio"), "install fio"),
     "curl": Need(programs("curl"), "install curl"),
     "openssl": Need(programs("openssl"), "install openssl"),
     "iproute2": Need(programs("ip", "nsenter", "unshare"), "install iproute2 and util-linux"),
