@@ -16,6 +16,7 @@ use crate::bench::BenchArgs;
 use crate::command::connect::ConnectArgs;
 use crate::command::log_args::LogArgs;
 use crate::command::setting::parse_setting;
+use crate::command::units::parse_duration;
 use crate::shell::ShellArgs;
 
 const AFTER_HELP: &str = "\
@@ -138,7 +139,7 @@ pub(super) struct StatusArgs {
 
     /// Repeat until the exit code would be 0. Give up after 5 minutes, or after TIME, such as 90s.
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
-    #[arg(value_parser = parse_wait)]
+    #[arg(value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
 
     /// Print one JSON object instead of a table.
@@ -151,11 +152,6 @@ pub(super) struct StatusArgs {
 
     #[command(flatten)]
     pub(super) connect: ConnectArgs,
-}
-
-/// A number without a unit means seconds.
-pub(super) fn parse_wait(text: &str) -> Result<Duration, humantime::DurationError> {
-    text.parse().map(Duration::from_secs).or_else(|_| humantime::parse_duration(text))
 }
 
 const TRANSFER_AFTER_HELP: &str = "\

@@ -1,4 +1,4 @@
-//! What the commands share: the options to connect, logging, progress, tables, and the rules for copying znodes.
+//! What the commands share: the options to connect, logging, progress, tables, units, and the rules for copying znodes.
 
 pub(crate) mod columns;
 pub(crate) mod connect;
@@ -9,3 +9,4 @@ pub(crate) mod logging;
 pub(crate) mod progress;
 pub(crate) mod restart;
 pub(crate) mod setting;
+pub(crate) mod units;

@@ -12,7 +12,7 @@ use zoo_runtime::admin::health::Level;
 use zoo_runtime::admin::verdict::{CanStop, Verdict};
 use zoo_runtime::client::HostPort;
 
-use super::args::{StatusArgs, parse_wait};
+use super::args::StatusArgs;
 use super::configure::environment;
 use super::failure::Failure;
 use super::survey::{Survey, parse_hosts};
@@ -20,6 +20,7 @@ use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::command::columns::printable;
 use crate::command::connect::Credentials;
 use crate::command::logging::{print_error, print_text};
+use crate::command::units::parse_duration;
 use crate::config::{self, Source};
 
 /// The exit code if clients cannot write, or if no server responds.
@@ -58,9 +59,9 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     // `--wait 90s zk1` and `--wait zk1` must both work, so clap takes the time for a server.
     let args = &mut args.clone();
     if args.wait.is_some()
-        && let Some(at) = args.servers.iter().position(|word| parse_wait(word).is_ok())
+        && let Some(at) = args.servers.iter().position(|word| parse_duration(word).is_ok())
     {
-        args.wait = parse_wait(&args.servers.remove(at)).ok();
+        args.wait = parse_duration(&args.servers.remove(at)).ok();
     }
     let (hosts, credentials) = addresses(args).map_err(invalid)?;
     let (begun, mut shown) = (Instant::now(), String::new());
