@@ -231,6 +231,9 @@ impl Replies {
     fn answer(&mut self, bytes: &[u8], has_session: &mut bool, out: &mut Vec<u8>) -> (usize, bool) {
         let mut at = 0;
         while let Some(head) = bytes[at..].first_chunk::<4>() {
+            if head == b"srvr" {
+                return (at, false);
+            }
             let len = i32::from_be_bytes(*head) as usize;
             let Some(frame) = bytes.get(at + 4..at + 4 + len) else {
                 break;

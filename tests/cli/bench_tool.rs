@@ -140,7 +140,7 @@ fn latencies_at_a_fixed_rate_include_server_pauses() {
     assert!(latency(&paced, "p90") >= 550_000.0, "{}", paced.stdout);
     assert!(number(&paced.run["lateness_us"]["max"]) >= 900_000.0, "{}", paced.run["lateness_us"]);
     // Every due request is either answered or reported as never sent.
-    let seen = number(&paced.run["by_operation"]["get"]["operations"]);
+    let seen = number(&paced.run["by_operation"]["get"]["operations"]) + number(&paced.run["unsent"]);
     assert!((5900.0..6100.0).contains(&seen), "{seen}");
     // Without `--rate`, nothing is sent during the pause, so only the requests already in flight are slow.
     let closed = against(still(), &words);
@@ -170,6 +170,8 @@ fn an_unreachable_server_fails_the_run() {
 fn invalid_arguments_are_rejected() {
     for (words, message) in [
         (&["get", "--rate", "0"][..], "requests per second"),
+        (&["get", "--rate", "20,000"][..], "requests per second"),
+        (&["get", "--hlog", "absent/x"][..], "create that folder"),
         (&["nonsense"][..], "possible values"),
         (&["get", "--root", "bench"][..], "--root"),
         (&["get", "--root", "/zookeeper/bench"][..], "is reserved"),

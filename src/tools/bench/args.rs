@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::connection::Op;
 use super::keys::Distribution;
 use crate::command::connect::ConnectArgs;
+use crate::command::units::{parse_duration, parse_rate};
 
 const AFTER_HELP: &str = "\
 A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time
@@ -18,18 +19,19 @@ the due time. The results therefore include server stalls (no coordinated omissi
 The tool creates the workload's znodes below --root and removes them afterwards. It refuses an existing root
 unless --reuse is given; existing znodes are then kept.
 
+By default, a server accepts 60 connections from one address. For more, raise its maxClientCnxns.
+
 Examples:
-  zoo-server bench get                                     reads from 127.0.0.1:2181, as fast as possible
-  zoo-server bench set --hosts a:2181,b:2181,c:2181        durable writes, connections spread over an ensemble
-  zoo-server bench mix --write-percent 10 --rate 20000     latency at a load that the server can sustain
-  zoo-server bench get --keys 1000000 --prepare-only       fill a tree of a million znodes, then
-  zoo-server bench get --keys 1000000 --reuse              ... read from it, as often as you like
-  zoo-server bench children --keys 100000 --prepare-only   fill 100,000 parents; --root makes the paths long
-  zoo-server bench set --connections 1 --outstanding 1     a single writer
-  zoo-server bench watch --watchers 10000                  one write, ten thousand events
-  zoo-server bench lock --connections 64                   64 contenders for one lock
-  zoo-server bench get --json ours.json --name ours        save a run, then
-  zoo-server bench report ours.json theirs.json -o report.html    ... compare several runs
+  zoo-server bench get                                           reads from 127.0.0.1:2181, as fast as possible
+  zoo-server bench set --connections 1 --outstanding 1           a single writer
+  zoo-server bench mix --write-percent 10 --rate 20k             latency at a fixed rate
+  zoo-server bench set --rate 5k,10k,20k --json set.json         find the highest sustained rate, then
+  zoo-server bench report set.json -o report.html                ... plot latency against throughput
+  zoo-server bench get --root /big --keys 100000 --prepare-only  fill a tree, then
+  zoo-server bench get --root /big --keys 100000 --reuse         ... read from it, as often as you like
+  zoo-server bench watch --watchers 50                           one write, fifty events
+  zoo-server bench lock --connections 16                         16 contenders for one lock
+  zoo-server bench get --hlog get.hlog                           a log to merge with those of other machines
 
 Exit codes:
   0  all responses were correct
@@ -103,7 +105,7 @@ pub(super) enum Workload {
     Children,
     /// getData and setData of keys; --write-percent sets the share of writes
     Mix,
-    /// multi with --multi-ops setData operations
+    /// multi with --multi-ops setData operations; each multi counts as one operation
     Multi,
     /// Alternating create and delete of ephemeral znodes
     Ephemeral,
@@ -152,6 +154,11 @@ impl Workload {
         matches!(self, Self::Get | Self::Set | Self::Exists | Self::Children | Self::Mix | Self::Multi | Self::Watch)
     }
 
+    /// Whether `--outstanding` applies. The other workloads send one request at a time.
+    pub(super) const fn pipelines(self) -> bool {
+        !matches!(self, Self::Session | Self::Watch | Self::Connect | Self::Lock | Self::Election)
+    }
+
     /// Whether the connections contend in one queue of znodes.
     pub(super) const fn is_recipe(self) -> bool {
         matches!(self, Self::Lock | Self::Election)
@@ -182,16 +189,17 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Load")]
     pub(super) outstanding: u32,
 
-    /// Total requests per second (default: as fast as the server responds).
-    #[arg(long, value_name = "N", value_parser = parse_rate, help_heading = "Load")]
-    pub(super) rate: Option<f64>,
+    /// Total requests per second (default: as fast as the server responds). A list such as 5k,10k,20k makes one run
+    /// for each rate. For watch, it is the rate of the writes.
+    #[arg(long = "rate", value_name = "N,...", value_delimiter = ',', value_parser = parse_rate, help_heading = "Load")]
+    pub(super) rates: Vec<f64>,
 
     /// Duration of the measurement: 10s, 500ms, 2m.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_time, help_heading = "Load")]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub(super) duration: Duration,
 
     /// How long the load runs before the measurement starts.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_time, help_heading = "Load")]
+    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration, help_heading = "Load")]
     pub(super) warm_up: Duration,
 
     /// Number of load generator threads. One thread can send more than a million requests per second.
@@ -224,7 +232,7 @@ pub(super) struct LoadArgs {
 
     /// For the watch workload: number of connections that set watches. One additional connection writes. This option
     /// replaces --connections.
-    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
     pub(super) watchers: u32,
 
     /// Random seed; the same seed chooses the same keys.
@@ -251,13 +259,18 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "LABEL", help_heading = "Result")]
     pub(super) name: Option<String>,
 
-    /// Write the result as JSON.
+    /// Write the result as JSON. With several rates, it is a list of results.
     #[arg(long, value_name = "FILE", help_heading = "Result")]
     pub(super) json: Option<PathBuf>,
 
     /// Write percentile files of HdrHistogram: PREFIX.hgrm, and PREFIX-OPERATION.hgrm if there are several operations.
+    /// With several rates, the prefix is PREFIX-RATE.
     #[arg(long, value_name = "PREFIX", help_heading = "Result")]
     pub(super) hgrm: Option<PathBuf>,
+
+    /// Write an interval log of HdrHistogram, with one histogram of nanoseconds for each second.
+    #[arg(long, value_name = "FILE", help_heading = "Result")]
+    pub(super) hlog: Option<PathBuf>,
 
     /// Show the time that requests spend in each server stage (zk_stage_* in mntr, read before and after the run).
     #[arg(long, help_heading = "Result")]
@@ -272,6 +285,26 @@ impl LoadArgs {
     /// The name of the run in reports.
     pub(super) fn label(&self) -> String {
         self.name.clone().unwrap_or_else(|| self.workload.name())
+    }
+
+    /// The options of each run: one for each rate, or one for the closed loop.
+    pub(super) fn runs(&self) -> Vec<Self> {
+        let run = |at: usize| Self {
+            rates: self.rates.get(at).copied().into_iter().collect(),
+            reuse: self.reuse || (self.keep && at > 0),
+            ..self.clone()
+        };
+        (0..self.rates.len().max(1)).map(run).collect()
+    }
+
+    /// The fixed rate of one of the [`Self::runs`].
+    pub(super) fn rate(&self) -> Option<f64> {
+        self.rates.first().copied()
+    }
+
+    /// How many counted operations one request of the fixed rate causes.
+    pub(super) fn operations_per_request(&self) -> u64 {
+        if self.workload == Workload::Watch { self.watchers.into() } else { 1 }
     }
 
     /// Total number of connections.
@@ -302,8 +335,8 @@ impl LoadArgs {
         json!({
             "hosts": self.hosts,
             "connections": self.connections(),
-            "outstanding": if self.workload.is_recipe() { 1 } else { self.outstanding },
-            "rate": self.rate,
+            "outstanding": if self.workload.pipelines() { self.outstanding } else { 1 },
+            "rate": self.rate(),
             "duration_s": self.duration.as_secs_f64(),
             "warm_up_s": self.warm_up.as_secs_f64(),
             "threads": self.threads,
@@ -319,56 +352,5 @@ impl LoadArgs {
             "keep": self.keep,
             "reuse": self.reuse,
         })
-    }
-}
-
-fn parse_rate(text: &str) -> Result<f64, String> {
-    match text.replace('_', "").parse::<f64>() {
-        Ok(rate) if rate > 0.0 && rate <= 1e9 => Ok(rate),
-        _ => Err("expected a positive number of requests per second".to_owned()),
-    }
-}
-
-/// Parses a duration with its unit. A bare number means seconds.
-fn parse_time(text: &str) -> Result<Duration, String> {
-    let bad = || "write it as 10s, 500ms or 2m".to_owned();
-    let split = text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len());
-    let (number, unit) = text.split_at(split);
-    let number: f64 = number.parse().map_err(|_| bad())?;
-    let seconds = match unit {
-        "" | "s" => number,
-        "ms" => number / 1e3,
-        "m" => number * 60.0,
-        "h" => number * 3600.0,
-        _ => return Err(bad()),
-    };
-    if seconds > 86_400.0 * 7.0 {
-        Err("must not exceed one week".to_owned())
-    } else {
-        Ok(Duration::from_secs_f64(seconds))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn times() {
-        for (text, ms) in [("10s", 10_000), ("500ms", 500), ("2m", 120_000), ("1.5", 1500), ("0", 0), ("1h", 3_600_000)]
-        {
-            assert_eq!(parse_time(text), Ok(Duration::from_millis(ms)), "{text}");
-        }
-        for text in ["", "s", "1d", "1.2.3s", "-1s", "9999h"] {
-            assert!(parse_time(text).is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn rates() {
-        assert_eq!(parse_rate("20_000"), Ok(20_000.0));
-        for text in ["0", "-1", "x", "inf", "NaN"] {
-            assert!(parse_rate(text).is_err(), "{text}");
-        }
     }
 }

@@ -13,8 +13,9 @@ use super::worker::{After, Work};
 
 /// Steps of a session's lifecycle.
 const OPENED: u32 = 0;
-const CREATED: u32 = 1;
-const CLOSED: u32 = 2;
+const ASKED: u32 = 1;
+const CREATED: u32 = 2;
+const CLOSED: u32 = 3;
 
 /// One thread's share of the workload.
 #[derive(Debug)]
@@ -22,6 +23,8 @@ pub(super) struct Churn {
     with_ephemeral: bool,
     create: Template,
     child_head: Vec<u8>,
+    /// Whether the response that is being handled has passed its check. An error response is never checked.
+    is_good: bool,
 }
 
 impl Churn {
@@ -30,6 +33,7 @@ impl Churn {
             with_ephemeral: workload == Workload::Session,
             create: create(&layout.child(), &layout.pattern, 1, CreateMode::Ephemeral),
             child_head: format!("{}/", layout.scratch).into_bytes(),
+            is_good: false,
         }
     }
 }
@@ -50,12 +54,12 @@ impl Work for Churn {
             return false;
         }
         if connection.step == OPENED && self.with_ephemeral {
-            connection.step = CREATED;
+            connection.step = ASKED;
             let slot = Slot { since, key: connection.counter, op: Op::Create };
             connection.push(&self.create, &[connection.number, connection.counter], slot);
         } else {
-            connection.step = CLOSED;
-            connection.push_rare(OpCode::CLOSE_SESSION, Slot { since, key: 0, op: Op::Close }, |_| {});
+            let key = std::mem::replace(&mut connection.step, CLOSED);
+            connection.push_rare(OpCode::CLOSE_SESSION, Slot { since, key, op: Op::Close }, |_| {});
         }
         true
     }
@@ -64,20 +68,22 @@ impl Work for Churn {
         match slot.op {
             Op::Create => check_path(&self.child_head, connection.number, slot.key, body),
             _ => check_empty(body),
-        }
+        }?;
+        self.is_good = true;
+        Ok(())
     }
 
     fn answered(&mut self, connection: &mut Connection, slot: Slot, now: u64, record: &mut Recorder) -> After {
+        let is_good = std::mem::take(&mut self.is_good);
         if slot.op != Op::Close {
+            if is_good {
+                connection.step = CREATED;
+            }
             return After::Go;
         }
-        if self.with_ephemeral {
+        if is_good && slot.key == CREATED {
             record.answer(Slot { since: connection.open_since, key: 0, op: Op::Session }, now);
         }
         After::Ended
-    }
-
-    fn op(&self) -> Op {
-        if self.with_ephemeral { Op::Session } else { Op::Connect }
     }
 }

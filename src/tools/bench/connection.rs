@@ -211,6 +211,11 @@ impl Connection {
         matches!(self.state, State::Open)
     }
 
+    /// Whether the server has yet to answer the connect request.
+    pub(super) const fn awaits_session(&self) -> bool {
+        matches!((self.state, &self.awaited), (State::Connecting, _) | (State::Opening, Awaited::Session))
+    }
+
     /// Adds a request to the batch.
     pub(super) fn push(&mut self, template: &Template, numbers: &[u32], slot: Slot) {
         let xid = self.allocate_xid(slot);
@@ -260,7 +265,7 @@ impl Connection {
 
     /// Handles a response while the connection opens, and queues the next step. Returns false if the previous session has
     /// expired.
-    pub(super) fn open(&mut self, frame: &[u8], Access { credentials, names }: &Access) -> io::Result<bool> {
+    pub(super) fn open(&mut self, frame: &[u8], Access { credentials, names, .. }: &Access) -> io::Result<bool> {
         let exchange = match std::mem::replace(&mut self.awaited, Awaited::Session) {
             Awaited::Session => {
                 let grant =

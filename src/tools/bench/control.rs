@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use zoo_runtime::client::{AclList, Builder, Client, CreateMode, Error, ErrorCode, HostPort};
 
+use super::advice;
 use crate::command::connect::Credentials;
 
 /// How long a server may take to answer one request.
@@ -68,5 +69,8 @@ fn open_session(builder: &Builder) -> Result<Client, String> {
 }
 
 fn expect_code(error: &Error, expected: ErrorCode) -> Result<(), String> {
-    if error.code() == Some(expected) { Ok(()) } else { Err(error.to_string()) }
+    match error.code() {
+        Some(code) if code == expected => Ok(()),
+        code => Err(format!("{error}{}", code.map_or("", advice::for_error))),
+    }
 }

@@ -3,12 +3,16 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, io};
 
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
+use super::args::LoadArgs;
 use super::connection::Op;
+use super::environment::Environment;
+use super::hlog::{self, Intervals};
 use super::record::Faults;
 use super::stages::{self, ServerStages};
 use crate::command::columns::{grouped, size};
@@ -19,6 +23,12 @@ pub(super) const FORMAT: &str = "zoo-bench-1";
 /// The resolution of a percentile file, as in HdrHistogram's own files. The file has this many rows for the percentiles
 /// from 0 to 50 %. It has the same number of rows for 50 to 75 %, for 75 to 87.5 %, and so on.
 const TICKS_PER_HALF: u32 = 5;
+
+/// A sustained run may miss this share of its rate, because a short stall at its end cannot be made up.
+const SHORTFALL_MAX: f64 = 0.02;
+
+/// A thread of the generator that uses this share of a core may limit the result.
+const BUSY: f64 = 0.9;
 
 /// The statistics of one second of the measurement.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -32,18 +42,19 @@ pub(super) struct SecondStats {
 
 #[derive(Debug)]
 pub(super) struct Outcome {
-    pub(super) name: String,
-    pub(super) workload: String,
-    pub(super) options: Value,
+    pub(super) args: LoadArgs,
+    pub(super) is_tls: bool,
     pub(super) servers: Vec<String>,
-    /// The start time, in seconds since 1970.
-    pub(super) started: u64,
-    /// Duration of the measurement.
-    pub(super) seconds: f64,
-    pub(super) operations: u64,
+    pub(super) environment: Environment,
+    /// The end of the warm-up.
+    pub(super) started: SystemTime,
+    /// Duration of the measurement, including the wait for the last responses.
+    pub(super) elapsed: Duration,
+    /// The latencies of the successful operations that count toward throughput.
     pub(super) all: Histogram<u64>,
-    /// The number of operation types whose latencies are merged in the histogram `all`.
-    pub(super) headline_count: usize,
+    /// How long the requests had waited that were due but never sent.
+    pub(super) unsent: Histogram<u64>,
+    pub(super) intervals: Intervals,
     pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
     pub(super) timeline: Vec<SecondStats>,
     pub(super) faults: Faults,
@@ -76,8 +87,66 @@ fn latency(histogram: &Histogram<u64>) -> Value {
 }
 
 impl Outcome {
-    pub(super) fn per_second(&self) -> f64 {
-        if self.seconds > 0.0 { self.operations as f64 / self.seconds } else { 0.0 }
+    pub(super) fn per_second(&self, count: u64) -> f64 {
+        if self.elapsed.is_zero() { 0.0 } else { count as f64 / self.elapsed.as_secs_f64() }
+    }
+
+    /// The latencies of all operations that were due. Without the unsent ones, a stall at the end would hardly show.
+    pub(super) fn with_unsent(&self) -> Histogram<u64> {
+        let (mut due, weight) = (self.all.clone(), self.args.operations_per_request());
+        for step in self.unsent.iter_recorded() {
+            due.saturating_record_n(step.value_iterated_to(), step.count_at_value().saturating_mul(weight));
+        }
+        due
+    }
+
+    /// Why the fixed rate does not count as sustained. `None` if it does, or if the run has no fixed rate.
+    pub(super) fn shortfall(&self) -> Option<&'static str> {
+        let due = self.args.rate()? * self.elapsed.as_secs_f64();
+        let answered = self.all.len() as f64 / self.args.operations_per_request() as f64;
+        // A backlog from the warm-up can remain although the answers keep pace.
+        let missing = (due - answered).max(self.unsent.len() as f64);
+        if self.faults.count() > 0 {
+            Some("there were failures")
+        } else if self.elapsed < self.args.duration {
+            Some("the run was interrupted")
+        } else if self.all.is_empty() || missing > due * SHORTFALL_MAX + 1.0 {
+            Some("the answers fell behind")
+        } else {
+            None
+        }
+    }
+
+    /// The run's name, with its fixed rate.
+    pub(super) fn title(&self) -> String {
+        let name = self.args.label();
+        self.args.rate().map(|asked| format!("{name} at {} /s", rate(asked))).unwrap_or(name)
+    }
+
+    pub(super) fn to_hlog(&self) -> hlog::Run<'_> {
+        let Self { started, elapsed, ref intervals, .. } = *self;
+        hlog::Run { title: self.title(), started, elapsed, intervals, unsent: self.unsent.len() }
+    }
+
+    /// What the reader must know to interpret the figures.
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        if let Some((asked, why)) = self.args.rate().zip(self.shortfall()) {
+            warnings.push(format!("The rate of {} /s was not sustained: {why}.", rate(asked)));
+        }
+        if !self.unsent.is_empty() {
+            let hint =
+                if self.args.workload.pipelines() { " If the server is not busy, raise --outstanding." } else { "" };
+            warnings.push(format!(
+                "{} requests were due but never sent, so the latencies are lower bounds.{hint}",
+                grouped(self.unsent.len())
+            ));
+        }
+        if self.generator_cores >= BUSY * f64::from(self.args.threads) {
+            warnings
+                .push("The load generator was busy, and may be the limit: use more --threads or machines.".to_owned());
+        }
+        warnings
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -90,8 +159,8 @@ impl Outcome {
                 (op.name().to_owned(), fields)
             })
             .collect();
-        let percentiles: Vec<Value> = self
-            .all
+        let due = self.with_unsent();
+        let percentiles: Vec<Value> = due
             .iter_quantiles(TICKS_PER_HALF)
             .scan(0, |count, step| {
                 *count += step.count_since_last_iteration();
@@ -103,23 +172,30 @@ impl Outcome {
             .iter()
             .map(|stats| json!([stats.second, stats.operations, stats.p50_us, stats.p99_us, stats.max_us]))
             .collect();
-        let per_second = |bytes: u64| if self.seconds > 0.0 { bytes as f64 / self.seconds } else { 0.0 };
+        let mut options = self.args.to_json();
+        options["tls"] = self.is_tls.into();
         json!({
             "format": FORMAT,
-            "name": self.name,
-            "workload": self.workload,
-            "options": self.options,
+            "name": self.args.label(),
+            "workload": self.args.workload.name(),
+            "options": options,
             "servers": self.servers,
-            "started": self.started,
-            "seconds": self.seconds,
-            "operations": self.operations,
-            "per_second": self.per_second(),
-            "bytes_per_second": { "sent": per_second(self.sent_bytes), "received": per_second(self.received_bytes) },
+            "environment": self.environment,
+            "started": self.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+            "seconds": self.elapsed.as_secs_f64(),
+            "operations": self.all.len(),
+            "per_second": self.per_second(self.all.len()),
+            "sustained": self.args.rate().map(|_| self.shortfall().is_none()),
+            "warnings": self.warnings(),
+            "bytes_per_second": {
+                "sent": self.per_second(self.sent_bytes),
+                "received": self.per_second(self.received_bytes),
+            },
             "errors": self.faults.errors_by_name(),
             "wrong": self.faults.wrong,
             "examples": self.faults.examples,
-            "unsent": self.faults.unsent,
-            "latency_us": latency(&self.all),
+            "unsent": self.unsent.len(),
+            "latency_us": latency(&due),
             "by_operation": by_operation,
             "percentiles": percentiles,
             "timeline": timeline,
@@ -135,12 +211,12 @@ impl Outcome {
         let _ = writeln!(
             out,
             "{}: {} operations in {:.2} s, {} /s   ({} sent, {} received; this tool used {:.2} of a core)",
-            self.name,
-            grouped(self.operations),
-            self.seconds,
-            grouped(self.per_second().round() as u64),
-            bytes(self.sent_bytes as f64 / self.seconds.max(1e-9)),
-            bytes(self.received_bytes as f64 / self.seconds.max(1e-9)),
+            self.args.label(),
+            grouped(self.all.len()),
+            self.elapsed.as_secs_f64(),
+            rate(self.per_second(self.all.len())),
+            bytes(self.per_second(self.sent_bytes)),
+            bytes(self.per_second(self.received_bytes)),
             self.generator_cores,
         );
         let _ = writeln!(
@@ -149,10 +225,13 @@ impl Outcome {
             "latency", "operations", "/s", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"
         );
         for (op, histogram) in &self.by_operation {
-            self.row(out, op.name(), histogram);
+            self.row(out, op.name(), histogram, true);
         }
-        if self.headline_count > 1 {
-            self.row(out, "all", &self.all);
+        if self.args.workload.headline().len() > 1 {
+            self.row(out, "all", &self.all, true);
+        }
+        if !self.unsent.is_empty() {
+            self.row(out, "+ unsent", &self.with_unsent(), false);
         }
         if let Some(lateness) = &self.lateness {
             let (p99, max) = (lateness.value_at_quantile(0.99), lateness.max());
@@ -164,13 +243,8 @@ impl Outcome {
             );
         }
         out.push_str(&stages::to_table(&self.stages));
-        if self.faults.unsent > 0 {
-            let _ = writeln!(
-                out,
-                "\n{} requests were due but never sent, because too many were outstanding: the rate is too \
-                 high.\nThe latencies include the time that they waited.",
-                grouped(self.faults.unsent)
-            );
+        for warning in self.warnings() {
+            let _ = writeln!(out, "\n{warning}");
         }
         if self.faults.count() > 0 {
             let _ = writeln!(out, "\nFAILURES:");
@@ -187,14 +261,15 @@ impl Outcome {
         text
     }
 
-    fn row(&self, out: &mut String, name: &str, histogram: &Histogram<u64>) {
+    fn row(&self, out: &mut String, name: &str, histogram: &Histogram<u64>, is_counted: bool) {
+        let counted = |text| if is_counted { text } else { "-".to_owned() };
         let at = |quantile| time(histogram.value_at_quantile(quantile));
         let _ = writeln!(
             out,
             "{:<10}{:>13}{:>11}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}",
             name,
-            grouped(histogram.len()),
-            grouped((histogram.len() as f64 / self.seconds.max(1e-9)).round() as u64),
+            counted(grouped(histogram.len())),
+            counted(rate(self.per_second(histogram.len()))),
             time(histogram.mean() as u64),
             at(0.5),
             at(0.9),
@@ -262,29 +337,47 @@ pub(super) fn time(ns: u64) -> String {
     format!("{value:.digits$} {unit}")
 }
 
+/// Formats a rate. A low one keeps its fraction.
+pub(super) fn rate(per_second: f64) -> String {
+    if per_second < 10.0 {
+        ((per_second * 100.0).round() / 100.0).to_string()
+    } else {
+        grouped(per_second.round() as u64)
+    }
+}
+
 fn bytes(per_second: f64) -> String {
     format!("{}/s", size(per_second))
 }
 
 #[cfg(test)]
 mod tests {
+    use clap::{Args, Command, FromArgMatches};
+
     use super::super::record::histogram;
     use super::*;
 
     fn outcome() -> Outcome {
+        outcome_of("get")
+    }
+
+    /// A run of two seconds with 500 operations per second.
+    fn outcome_of(words: &str) -> Outcome {
+        let line = format!("bench --duration 2s {words}");
+        let matches = LoadArgs::augment_args(Command::new("bench")).get_matches_from(line.split(' '));
         let mut all = histogram();
         (1..=1000).for_each(|value| all.record(value * 1000).expect("value is within bounds"));
         Outcome {
-            name: "a run".to_owned(),
-            workload: "get".to_owned(),
-            options: json!({}),
+            args: LoadArgs::from_arg_matches(&matches).expect("valid options"),
+            is_tls: false,
             servers: vec!["127.0.0.1:2181".to_owned()],
-            started: 1,
-            seconds: 2.0,
-            operations: 1000,
+            environment: Environment::default(),
+            started: UNIX_EPOCH,
+            elapsed: Duration::from_secs(2),
             by_operation: BTreeMap::from([(Op::Get, all.clone())]),
             all,
-            headline_count: 1,
+            unsent: histogram(),
+            intervals: Intervals::default(),
             timeline: vec![SecondStats { second: 0, operations: 500, p50_us: 1.0, p99_us: 2.0, max_us: 3.0 }],
             faults: Faults::default(),
             lateness: None,
@@ -327,12 +420,33 @@ mod tests {
     }
 
     #[test]
+    fn a_rate_is_sustained_only_by_a_whole_run_that_keeps_pace_without_failures() {
+        assert_eq!(outcome_of("get --rate 505").shortfall(), None);
+        assert!(outcome_of("get --rate 520").shortfall().is_some(), "all requests were sent, but answered late");
+        assert_eq!(outcome_of("watch --watchers 50 --rate 10").shortfall(), None);
+        assert!(outcome_of("watch --watchers 50 --rate 20").shortfall().is_some(), "events are not writes");
+        let changes: [fn(&mut Outcome); 3] =
+            [|run| run.faults.wrong = 1, |run| run.elapsed /= 2, |run| run.unsent.saturating_record_n(1, 100)];
+        for change in changes {
+            let mut run = outcome_of("get --rate 500");
+            change(&mut run);
+            assert!(run.to_table().contains("not sustained"));
+        }
+    }
+
+    #[test]
+    fn a_busy_generator_is_reported() {
+        let warnings = |words| Outcome { generator_cores: 0.95, ..outcome_of(words) }.warnings().len();
+        assert_eq!((warnings("get"), warnings("get --threads 2")), (1, 0));
+    }
+
+    #[test]
     fn table_shows_failures() {
         let mut outcome = outcome();
         assert!(!outcome.to_table().contains("FAILURES"));
         outcome.faults.wrong = 3;
         outcome.faults.examples.push("get: not its data".to_owned());
-        outcome.faults.unsent = 7;
+        outcome.unsent.saturating_record_n(1, 7);
         let table = outcome.to_table();
         assert!(table.contains("3  wrong answers") && table.contains("e.g. get: not its data"), "{table}");
         assert!(table.contains("7 requests were due but never sent"), "{table}");

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use hdrhistogram::Histogram;
 
+use super::hlog::Intervals;
 use super::outcome::{SecondStats, time, us};
 use super::record::{Second, histogram};
 use crate::command::columns::grouped;
@@ -79,11 +80,18 @@ pub(super) struct Timeline {
     threads: usize,
     open: BTreeMap<u64, (usize, Histogram<u64>)>,
     finished: Vec<SecondStats>,
+    /// Only kept for `--hlog`.
+    intervals: Option<Intervals>,
 }
 
 impl Timeline {
-    pub(super) const fn new(threads: usize) -> Self {
-        Self { threads, open: BTreeMap::new(), finished: Vec::new() }
+    pub(super) fn new(threads: usize, keeps_intervals: bool) -> Self {
+        Self {
+            threads,
+            open: BTreeMap::new(),
+            finished: Vec::new(),
+            intervals: keeps_intervals.then(Intervals::default),
+        }
     }
 
     /// Collects the threads' results for each second of the run and displays them, until all threads have finished.
@@ -123,19 +131,27 @@ impl Timeline {
             return None;
         }
         let (_, values) = self.open.remove(&second.number).expect("the entry was inserted above");
-        let stats = summarize(second.number, &values);
-        self.finished.push(stats);
-        Some(stats)
+        Some(self.close(second.number, &values))
     }
 
-    /// Returns one `SecondStats` for each complete second, in order. Seconds without responses are included.
-    pub(super) fn finish(mut self, seconds: u64) -> Vec<SecondStats> {
+    fn close(&mut self, second: u64, values: &Histogram<u64>) -> SecondStats {
+        if let Some(intervals) = &mut self.intervals {
+            intervals.insert(second, values);
+        }
+        let stats = summarize(second, values);
+        self.finished.push(stats);
+        stats
+    }
+
+    /// Returns one `SecondStats` for each of the first `seconds`, and all intervals. Seconds without responses are included.
+    pub(super) fn finish(mut self, seconds: u64) -> (Vec<SecondStats>, Intervals) {
         for (number, (_, values)) in std::mem::take(&mut self.open) {
-            self.finished.push(summarize(number, &values));
+            self.close(number, &values);
         }
         let found: BTreeMap<u64, SecondStats> = self.finished.iter().map(|stats| (stats.second, *stats)).collect();
         let none = |second| SecondStats { second, operations: 0, p50_us: 0.0, p99_us: 0.0, max_us: 0.0 };
-        (0..seconds).map(|second| found.get(&second).copied().unwrap_or_else(|| none(second))).collect()
+        let stats = (0..seconds).map(|second| found.get(&second).copied().unwrap_or_else(|| none(second)));
+        (stats.collect(), self.intervals.unwrap_or_default())
     }
 }
 
@@ -155,7 +171,7 @@ mod tests {
 
     #[test]
     fn threads_make_one_timeline_without_gaps() {
-        let mut timeline = Timeline::new(2);
+        let mut timeline = Timeline::new(2, false);
         let second = |number, value| Second { number, is_whole: true, values: vec![(value, 10)], errors: 0 };
         assert!(timeline.add(&second(0, 1000)).is_none());
         let both = timeline.add(&second(0, 2000)).expect("both threads have reported");
@@ -165,7 +181,7 @@ mod tests {
         let part = Second { is_whole: false, ..second(2, 1000) };
         assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
         timeline.add(&second(2, 1000));
-        let finished = timeline.finish(4);
+        let (finished, _) = timeline.finish(4);
         let seen: Vec<_> = finished.iter().map(|stats| (stats.second, stats.operations)).collect();
         assert_eq!(seen, [(0, 20), (1, 0), (2, 30), (3, 0)]);
     }

@@ -199,10 +199,6 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
     fn lost(&mut self, connection: &mut Connection) {
         self.contender(connection).step = Step::List;
     }
-
-    fn op(&self) -> Op {
-        if IS_ELECTION { Op::Election } else { Op::Lock }
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::mpsc::Sender;
 use hdrhistogram::Histogram;
 use zoo_core::wire::error_code::ErrorCode;
 
+use super::advice;
 use super::connection::{Op, Slot};
 
 /// One hour, in nanoseconds. Longer latencies are clamped to this value.
@@ -45,9 +46,10 @@ struct OpRecord {
 
 #[derive(Debug)]
 pub(super) struct Recorder {
-    /// The measurement window runs from `from` to `until`. Both are in nanoseconds since the run began.
+    /// The start of the measurement window, in nanoseconds since the run began.
     from: u64,
-    until: u64,
+    /// The length of the window so far. It includes the wait for the last responses, so a stall at the end shows.
+    pub(super) elapsed: u64,
     /// If the run has several measurement windows: the total duration of the earlier ones, in nanoseconds.
     before: u64,
     /// The operations that count toward throughput.
@@ -56,8 +58,8 @@ pub(super) struct Recorder {
     second: u64,
     seconds: Option<Sender<Second>>,
     pub(super) faults: Faults,
-    /// The number of successful operations in the measurement window. Only the kinds listed in `headline` count.
-    pub(super) operations: u64,
+    /// How long the requests had waited that were due but never sent. That is a lower bound of their latency.
+    pub(super) unsent: Option<Histogram<u64>>,
     /// In a fixed-rate run: how late requests were sent, measured from their due time to the socket write.
     pub(super) lateness: Option<Histogram<u64>>,
     pub(super) sent_bytes: u64,
@@ -83,9 +85,6 @@ pub(super) struct Faults {
     pub(super) requests_lost: u64,
     /// Requests that timed out.
     pub(super) unanswered: u64,
-    /// Requests that were due but never sent, because too many were outstanding. This happens only in a run at a fixed
-    /// rate.
-    pub(super) unsent: u64,
 }
 
 impl Faults {
@@ -94,18 +93,24 @@ impl Faults {
             *self.errors.entry(*code).or_default() += count;
         }
         self.wrong += other.wrong;
-        let space = EXAMPLES_MAX - self.examples.len().min(EXAMPLES_MAX);
-        self.examples.extend(other.examples.iter().take(space).cloned());
+        other.examples.iter().for_each(|example| self.example(|| example.clone()));
         self.connections_lost += other.connections_lost;
         self.connections_refused += other.connections_refused;
         self.sessions_lost += other.sessions_lost;
         self.requests_lost += other.requests_lost;
         self.unanswered += other.unanswered;
-        self.unsent += other.unsent;
     }
 
-    /// Counts the faults that make a run fail. Unsent requests are excluded, because they only show that the requested
-    /// rate is too high.
+    fn example(&mut self, words: impl FnOnce() -> String) {
+        if self.examples.len() < EXAMPLES_MAX
+            && let example = words()
+            && !self.examples.contains(&example)
+        {
+            self.examples.push(example);
+        }
+    }
+
+    /// Counts the faults that make a run fail.
     pub(super) fn count(&self) -> u64 {
         self.errors.values().sum::<u64>()
             + self.wrong
@@ -136,19 +141,19 @@ impl Faults {
 }
 
 impl Recorder {
-    /// Creates a recorder that measures between the times `from` and `until`. It sends the results of each completed
+    /// Creates a recorder that measures after the time `from`. It sends the results of each completed
     /// second to the channel `seconds`.
-    pub(super) fn new(from: u64, until: u64, headline: &'static [Op], seconds: Option<Sender<Second>>) -> Self {
+    pub(super) fn new(from: u64, headline: &'static [Op], seconds: Option<Sender<Second>>) -> Self {
         Self {
             from,
-            until,
+            elapsed: 0,
             before: 0,
             headline,
             ops: Default::default(),
             second: 0,
             seconds,
             faults: Faults::default(),
-            operations: 0,
+            unsent: None,
             lateness: None,
             sent_bytes: 0,
             received_bytes: 0,
@@ -166,11 +171,11 @@ impl Recorder {
 
     /// Creates a recorder that counts faults but measures no latencies.
     pub(super) fn silent() -> Self {
-        Self::new(u64::MAX, u64::MAX, &[], None)
+        Self::new(u64::MAX, &[], None)
     }
 
     const fn measures(&self, now: u64) -> bool {
-        now >= self.from && now < self.until
+        now >= self.from
     }
 
     /// If a new second has begun by `now`, reports the results of the second that has ended. Call this in every
@@ -179,7 +184,8 @@ impl Recorder {
         if now < self.from {
             return;
         }
-        let second = (now.min(self.until) - self.from + self.before) / SECOND;
+        self.elapsed = now - self.from;
+        let second = (self.elapsed + self.before) / SECOND;
         if second != self.second {
             self.close_second(true);
             self.second = second;
@@ -193,18 +199,8 @@ impl Recorder {
         }
     }
 
-    /// Records a late response: the request was due before the measurement window ended, but the response arrived
-    /// afterwards. The response counts toward latency but not toward throughput.
-    pub(super) fn late_answer(&mut self, slot: Slot, now: u64) {
-        if slot.since < self.until && self.until != u64::MAX {
-            self.op(slot.op).total.saturating_record(now.saturating_sub(slot.since));
-        }
-    }
-
-    /// Records a request that was due but never sent. `waited` is a lower bound of its latency.
-    pub(super) fn never_sent(&mut self, op: Op, waited: u64) {
-        self.faults.unsent += 1;
-        self.op(op).total.saturating_record(waited);
+    pub(super) fn never_sent(&mut self, waited: u64, requests: u64) {
+        self.unsent.get_or_insert_with(histogram).saturating_record_n(waited, requests);
     }
 
     /// Records the delay between the time for which a request was scheduled and the time when it was sent. Only runs
@@ -228,31 +224,30 @@ impl Recorder {
     }
 
     pub(super) fn error(&mut self, code: i32) {
-        *self.faults.errors.entry(code).or_default() += 1;
+        let count = self.faults.errors.entry(code).or_default();
+        *count += 1;
+        let advice = advice::for_error(ErrorCode(code));
+        if *count == 1 && !advice.is_empty() {
+            self.faults.example(|| format!("{}{advice}", ErrorCode(code)));
+        }
     }
 
     pub(super) fn wrong(&mut self, op: Op, what: &str) {
         self.faults.wrong += 1;
-        self.example(|| format!("{}: {what}", op.name()));
+        self.faults.example(|| format!("{}: {what}", op.name()));
     }
 
     /// Records a failed connection attempt.
     pub(super) fn refused(&mut self, why: &str) {
         self.faults.connections_refused += 1;
-        self.example(|| format!("cannot connect to {why}"));
+        self.faults.example(|| format!("cannot connect to {why}"));
     }
 
     /// Records a lost connection that had `requests` in flight.
     pub(super) fn lost(&mut self, why: &str, requests: u64) {
         self.faults.connections_lost += 1;
         self.faults.requests_lost += requests;
-        self.example(|| format!("lost connection to {why}"));
-    }
-
-    fn example(&mut self, words: impl FnOnce() -> String) {
-        if self.faults.examples.len() < EXAMPLES_MAX {
-            self.faults.examples.push(words());
-        }
+        self.faults.example(|| format!("lost connection to {why}"));
     }
 
     fn op(&mut self, op: Op) -> &mut OpRecord {
@@ -269,7 +264,6 @@ impl Recorder {
                 continue;
             }
             if self.headline.contains(&op) {
-                self.operations += record.second.len();
                 values.extend(
                     record.second.iter_recorded().map(|step| (step.value_iterated_to(), step.count_at_value())),
                 );
@@ -304,26 +298,24 @@ mod tests {
     }
 
     #[test]
-    fn only_the_measured_time_counts() {
+    fn only_answers_after_the_warm_up_count() {
         let (sender, receiver) = mpsc::channel();
-        let mut recorder = Recorder::new(10 * SECOND, 12 * SECOND, &[Op::Get], Some(sender));
+        let mut recorder = Recorder::new(10 * SECOND, &[Op::Get], Some(sender));
         for (op, now) in [
             (Op::Get, 9 * SECOND),
             (Op::Get, 10 * SECOND + 500),
             (Op::Set, 10 * SECOND + 600),
             (Op::Get, 11 * SECOND + 500),
-            (Op::Get, 12 * SECOND),
         ] {
             recorder.roll_over(now);
             recorder.answer(slot(op, now - 500), now);
         }
-        recorder.late_answer(slot(Op::Get, 11 * SECOND), 14 * SECOND);
-        recorder.late_answer(slot(Op::Get, 13 * SECOND), 14 * SECOND);
+        recorder.never_sent(SECOND, 7);
         let ops = recorder.finish();
-        assert_eq!((ops[&Op::Get].len(), ops[&Op::Set].len()), (3, 1));
-        assert!(ops[&Op::Get].max() >= 3 * SECOND);
+        assert_eq!((ops[&Op::Get].len(), ops[&Op::Set].len()), (2, 1));
+        assert_eq!(recorder.elapsed, SECOND + 500);
         let seconds: Vec<_> = receiver.iter().map(|second| (second.number, second.values)).collect();
-        assert_eq!(seconds, [(0, vec![(500, 1)]), (1, vec![(500, 1)]), (2, vec![])]);
+        assert_eq!(seconds, [(0, vec![(500, 1)]), (1, vec![(500, 1)])]);
     }
 
     #[test]
@@ -336,9 +328,8 @@ mod tests {
         let mut faults = recorder.faults.clone();
         faults.add(&recorder.faults);
         faults.requests_lost = 1;
-        faults.unsent = 100;
         assert_eq!(faults.count(), 4 + 2 + 18 + 1);
-        assert_eq!(faults.examples.len(), 5);
+        assert_eq!(faults.examples, ["get: not its data"]);
         let named = faults.errors_by_name();
         assert_eq!(named["NODEEXISTS"], 4);
         assert_eq!(named["error -999"], 2);

@@ -300,10 +300,6 @@ impl Work for Requests {
             connection.counter = (connection.counter + 1) % NUMBER_MAX;
         }
     }
-
-    fn op(&self) -> Op {
-        self.workload.headline()[0]
-    }
 }
 
 /// Deletes znodes that were created in advance.
@@ -338,10 +334,6 @@ impl Work for Deletes<'_> {
 
     fn is_done(&self) -> bool {
         self.next >= self.count
-    }
-
-    fn op(&self) -> Op {
-        Op::Delete
     }
 }
 

@@ -6,22 +6,21 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
-use std::{fmt, fs, thread};
+use std::{fmt, thread};
 
 use hdrhistogram::Histogram;
-use serde_json::json;
 use zoo_core::wire::error_code::ErrorCode;
-use zoo_core::wire::path;
-use zoo_runtime::client::{ConnectString, CreateMode, HostPort};
+use zoo_runtime::client::{CreateMode, HostPort};
 use zoo_runtime::rt::limits;
 use zoo_runtime::rt::process::cpu_time;
 use zoo_runtime::rt::resolver;
-use zoo_runtime::rt::signal;
 
+use super::advice::{self, Advice};
 use super::args::{LoadArgs, Workload};
 use super::churn::Churn;
 use super::connection::Op;
 use super::control::Control;
+use super::environment::Environment;
 use super::outcome::Outcome;
 use super::progress::{self, Screen, Timeline};
 use super::recipe::{Election, Lock};
@@ -34,8 +33,7 @@ use super::template::Template;
 use super::watch::Watch;
 use super::worker::{Pace, Plan, Work, Worker};
 use crate::command::columns::grouped;
-use crate::command::connect::{ConnectArgs, Credentials};
-use crate::command::logging::print_text;
+use crate::command::connect::Credentials;
 
 /// The number of file descriptors that this process needs in addition to those of its connections.
 const FILES_SPARE: u64 = 100;
@@ -80,11 +78,15 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Runs the benchmark. Returns true if there were no faults.
-pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failure> {
-    let hosts = check(args)?;
-    let credentials = connect.credentials().map_err(Failure::Usage)?;
-    let mut runner = Runner::connect(args, &hosts, credentials)?;
+/// Makes one run with its own sessions and znodes. Adds its result to `outcomes`, even if the cleanup then fails.
+pub(super) fn run(
+    args: &LoadArgs,
+    hosts: &[HostPort],
+    credentials: Credentials,
+    stop: &Arc<AtomicBool>,
+    outcomes: &mut Vec<Outcome>,
+) -> Result<(), Failure> {
+    let mut runner = Runner::connect(args, hosts, credentials, Arc::clone(stop))?;
     let mut created = CreatedZnodes { is_kept: args.keep || args.prepare_only, ..CreatedZnodes::default() };
     let outcome = match runner.prepare(&mut created) {
         Ok(()) if args.prepare_only => Ok(None),
@@ -94,50 +96,8 @@ pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failur
     // Clean up even after a failure.
     let removed = if created.is_kept { Ok(()) } else { runner.remove(&created) };
     runner.close();
-    let Some(outcome) = outcome? else {
-        return Ok(true);
-    };
-    print_text(&outcome.to_table());
-    if let Some(file) = &args.json {
-        let text = format!("{:#}\n", outcome.to_json());
-        fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))?;
-    }
-    if let Some(prefix) = &args.hgrm {
-        let written = outcome.write_percentiles(prefix);
-        written.map_err(|error| format!("cannot write {}.hgrm: {error}", prefix.display()))?;
-    }
-    removed?;
-    if outcome.operations == 0 && outcome.faults.count() == 0 {
-        return Err("no operation was measured".to_owned().into());
-    }
-    Ok(outcome.faults.count() == 0)
-}
-
-/// Does the validation that clap cannot do, and returns the hosts.
-fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
-    let usage = |words: String| Failure::Usage(words);
-    let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {}", error.kind())))?;
-    if !connect.chroot.is_empty() {
-        return Err(usage("--hosts takes no path: use --root".to_owned()));
-    }
-    path::validate(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
-    if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
-        return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
-    }
-    let name = args.workload.name();
-    if (args.workload == Workload::Watch || args.workload.is_recipe()) && args.threads > 1 {
-        return Err(usage(format!("{name} runs on one thread: omit --threads")));
-    }
-    if args.workload.is_recipe() && args.rate.is_some() {
-        return Err(usage(format!("in {name}, each contender waits for the one before it: omit --rate")));
-    }
-    if args.threads > args.connections() {
-        return Err(usage(format!("{} threads cannot share {} connections", args.threads, args.connections())));
-    }
-    if args.duration.is_zero() {
-        return Err(usage("--duration must be greater than zero".to_owned()));
-    }
-    Ok(connect.hosts)
+    outcomes.extend(outcome?);
+    removed
 }
 
 fn resolve(hosts: &[HostPort]) -> Result<Arc<[SocketAddr]>, Failure> {
@@ -184,13 +144,18 @@ struct Runner<'a> {
     screen: Screen,
     base: Instant,
     stop: Arc<AtomicBool>,
-    _signals: Option<signal::Subscription>,
 }
 
 impl<'a> Runner<'a> {
-    fn connect(args: &'a LoadArgs, hosts: &[HostPort], credentials: Credentials) -> Result<Self, Failure> {
+    fn connect(
+        args: &'a LoadArgs,
+        hosts: &[HostPort],
+        credentials: Credentials,
+        stop: Arc<AtomicBool>,
+    ) -> Result<Self, Failure> {
         let addresses = resolve(hosts)?;
-        let access = Arc::new(Access { credentials, names: hosts.iter().map(|host| host.host.clone()).collect() });
+        let names = hosts.iter().map(|host| host.host.clone()).collect();
+        let access = Arc::new(Access { credentials, names, advice: Advice::new(args, hosts.len()) });
         let limit = limits::raise_open_files().or_else(|_| limits::open_files());
         let limit = limit.map_err(|error| format!("cannot read the open file limit: {error}"))?;
         if limit.soft < u64::from(args.connections()) + FILES_SPARE {
@@ -200,7 +165,6 @@ impl<'a> Runner<'a> {
                 limit.soft
             )));
         }
-        let stop = Arc::new(AtomicBool::new(false));
         let base = Instant::now();
         let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let scratch = format!("{}-{:x}", args.workload.name(), started.as_millis());
@@ -211,19 +175,13 @@ impl<'a> Runner<'a> {
             let worker = Worker::new(base, &addresses, &access, numbers, slots);
             workers.push(worker.map_err(|error| format!("cannot poll sockets: {error}"))?);
         }
-        let asked = Arc::clone(&stop);
-        let signals = signal::subscribe(move |_| {
-            if asked.swap(true, Ordering::Relaxed) {
-                eprintln!("zoo-server bench: second signal, exiting now; znodes may be left behind");
-                std::process::exit(130);
-            }
-        });
         // Open the load connections before the control connection, which is mostly idle. A server may assign its best
         // core to the first connection that it accepts. That core should serve a load connection.
         all(&mut workers, u64::MAX, true, |_| Opening)?;
         let control =
             hosts.iter().map(|host| Control::connect(host, &access.credentials)).reduce(|found, next| found.or(next));
-        let control = control.expect("a connect string has at least one host")?;
+        let control = control.expect("a connect string has at least one host");
+        let control = control.map_err(|error| error + &access.advice.no_session)?;
         Ok(Self {
             args,
             layout: Layout::new(args, &scratch),
@@ -234,7 +192,6 @@ impl<'a> Runner<'a> {
             screen: Screen::new(args.quiet),
             base,
             stop,
-            _signals: signals.ok(),
         })
     }
 
@@ -281,7 +238,8 @@ impl<'a> Runner<'a> {
         match faults.errors.first_key_value() {
             None => Ok(()),
             Some((code, count)) => {
-                Err(Failure::Run(format!("{what}: {} of {total} requests failed with {}", count, ErrorCode(*code))))
+                let code = ErrorCode(*code);
+                Err(format!("{what}: {count} of {total} requests failed with {code}{}", advice::for_error(code)).into())
             }
         }
     }
@@ -387,9 +345,11 @@ impl<'a> Runner<'a> {
     /// Applies the load and measures it.
     fn measure(&mut self) -> Result<Outcome, Failure> {
         let args = self.args;
-        let started = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        // With fewer connections than hosts, the last hosts get no load.
+        let loaded = self.hosts.len().min(args.connections() as usize);
+        let environment = Environment::ask(&self.hosts[..loaded], self.access.credentials.tls.as_ref());
         let before = self.stages();
-        let mut measured = Measured::new(self.workers.len());
+        let mut measured = Measured::new(args);
         let layout = self.layout.clone();
         let (warm_up, duration) = (args.warm_up, args.duration);
         match args.workload {
@@ -419,20 +379,20 @@ impl<'a> Runner<'a> {
                 all.add(found).expect("all have the same bounds");
             }
         }
-        let mut options = args.to_json();
-        options["tls"] = json!(self.access.credentials.tls.is_some());
+        let elapsed = Duration::from_nanos(measured.nanoseconds);
+        let (timeline, intervals) = measured.timeline.finish(elapsed.as_secs());
         Ok(Outcome {
-            name: args.label(),
-            workload: args.workload.name(),
-            options,
-            servers: self.hosts.iter().map(HostPort::to_string).collect(),
-            started,
-            seconds: measured.nanoseconds as f64 / 1e9,
-            operations: measured.operations,
+            args: args.clone(),
+            is_tls: self.access.credentials.tls.is_some(),
+            servers: self.hosts[..loaded].iter().map(HostPort::to_string).collect(),
+            environment,
+            started: measured.started.unwrap_or_else(SystemTime::now),
+            elapsed,
             all,
-            headline_count: args.workload.headline().len(),
+            unsent: measured.unsent,
+            intervals,
             by_operation: measured.by_operation,
-            timeline: measured.timeline.finish(measured.nanoseconds / 1_000_000_000),
+            timeline,
             faults: measured.faults,
             lateness: measured.lateness,
             sent_bytes: measured.sent_bytes,
@@ -458,7 +418,7 @@ impl<'a> Runner<'a> {
         let keys = args.key_count();
         let creation = create(&self.layout.stock(), &self.layout.pattern, 0, CreateMode::Persistent);
         let gone = delete(&self.layout.stock());
-        let mut warm_up = Measured::new(self.workers.len());
+        let mut warm_up = Measured::new(args);
         loop {
             let is_warm = Duration::from_nanos(warm_up.nanoseconds) >= args.warm_up;
             let (into, wanted) = if is_warm { (&mut *measured, args.duration) } else { (&mut warm_up, args.warm_up) };
@@ -490,25 +450,26 @@ impl<'a> Runner<'a> {
         measured: &mut Measured,
         warm_up: Duration,
         duration: Duration,
-        mut work: impl FnMut(usize) -> W,
+        work: impl FnMut(usize) -> W,
     ) -> Result<(), Failure> {
         let args = self.args;
         self.limit(args.outstanding);
+        // This comes before the clock starts, because a Zipfian distribution can take seconds to prepare.
+        let works: Vec<W> = (0..self.workers.len()).map(work).collect();
+        measured.started.get_or_insert_with(|| SystemTime::now() + warm_up);
         let now = self.clock();
         let from = now + nanoseconds(warm_up);
         let until = from + nanoseconds(duration);
         let is_of_first = args.workload == Workload::Watch;
-        let pace = args.rate.map(|rate| Pace {
+        let pace = args.rate().map(|rate| Pace {
             start: now,
             interval_ns: 1e9 / rate,
             connections: if is_of_first { 1 } else { args.connections.into() },
             is_of_first,
         });
         let (sender, seconds) = mpsc::channel();
-        let record = || Recorder::new(from, until, args.workload.headline(), Some(sender.clone()));
-        let works = (0..self.workers.len())
-            .map(|thread| (Box::new(work(thread)) as _, record().after(measured.nanoseconds)))
-            .collect();
+        let record = || Recorder::new(from, args.workload.headline(), Some(sender.clone()));
+        let works = works.into_iter().map(|work| (Box::new(work) as _, record().after(measured.nanoseconds))).collect();
         drop(sender);
         let stop = Arc::clone(&self.stop);
         let plan = Plan { until, pace, stop: &stop, strict: false };
@@ -517,12 +478,9 @@ impl<'a> Runner<'a> {
         let records = run_in_parallel(&mut self.workers, works, &plan, &mut |_| {
             timeline.follow(screen, &label, duration, &seconds);
         })?;
-        // Count only the time between `from` and `until` as measured time. The workers stop before `until` if their
-        // work is done or a signal arrives. They stop after `until` if responses are slow.
-        let now = self.clock();
         measured.cpu += cpu_time() - cpu;
-        measured.wall_ns += now - begin;
-        measured.nanoseconds += now.clamp(from, until) - from;
+        measured.wall_ns += self.clock() - begin;
+        measured.nanoseconds += records.iter().map(|(record, _)| record.elapsed).max().unwrap_or(0);
         for (record, by_operation) in records {
             measured.add(record, by_operation);
         }
@@ -654,7 +612,8 @@ fn nanoseconds(duration: Duration) -> u64 {
 struct Measured {
     timeline: Timeline,
     by_operation: BTreeMap<Op, Histogram<u64>>,
-    operations: u64,
+    unsent: Histogram<u64>,
+    started: Option<SystemTime>,
     faults: Faults,
     lateness: Option<Histogram<u64>>,
     sent_bytes: u64,
@@ -667,11 +626,12 @@ struct Measured {
 }
 
 impl Measured {
-    fn new(threads: usize) -> Self {
+    fn new(args: &LoadArgs) -> Self {
         Self {
-            timeline: Timeline::new(threads),
+            timeline: Timeline::new(args.threads as usize, args.hlog.is_some()),
             by_operation: BTreeMap::new(),
-            operations: 0,
+            unsent: histogram(),
+            started: None,
             faults: Faults::default(),
             lateness: None,
             sent_bytes: 0,
@@ -690,7 +650,9 @@ impl Measured {
         if let Some(found) = record.lateness {
             self.lateness.get_or_insert_with(histogram).add(found).expect(bounds);
         }
-        self.operations += record.operations;
+        if let Some(found) = record.unsent {
+            self.unsent.add(found).expect(bounds);
+        }
         self.faults.add(&record.faults);
         self.sent_bytes += record.sent_bytes;
         self.received_bytes += record.received_bytes;
@@ -717,6 +679,10 @@ fn run_in_parallel(
                 let running = running.clone();
                 thread::Builder::new().spawn_scoped(scope, move || {
                     let ended = worker.run(&mut *work, plan, &mut record);
+                    if ended.is_err() {
+                        // Otherwise the remaining requests would abort the cleanup too.
+                        worker.abort_waiting(&*work, &mut record);
+                    }
                     let by_operation = record.finish();
                     drop(running);
                     ended.map(|()| (record, by_operation))

@@ -5,6 +5,7 @@ use std::net::TcpStream;
 
 use zoo_runtime::tls::Session;
 
+use super::advice::Advice;
 use crate::command::connect::Credentials;
 
 /// Maximum number of bytes that one `write` call encrypts. This bounds the encrypted data that waits for the socket.
@@ -17,6 +18,7 @@ pub(super) struct Access {
     /// Each server's host name as the user gave it, by server index. A server's certificate must be valid for that host
     /// name.
     pub(super) names: Vec<String>,
+    pub(super) advice: Advice,
 }
 
 #[derive(Debug)]

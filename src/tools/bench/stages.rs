@@ -21,7 +21,11 @@ pub(super) type Stages = BTreeMap<String, BTreeMap<String, f64>>;
 
 /// Fetches a server's stage statistics with `mntr`. The result is empty if the server reports no stages.
 pub(super) fn ask(host: &HostPort, tls: Option<&Connector>) -> std::io::Result<Stages> {
-    four_letter_command(host, "mntr", tls, TIMEOUT).map(|output| parse(&output))
+    let output = four_letter_command(host, "mntr", tls, TIMEOUT)?;
+    if output.contains("not in the whitelist") {
+        return Err(std::io::Error::other("add mntr to the server's 4lw.commands.whitelist"));
+    }
+    Ok(parse(&output))
 }
 
 fn parse(answer: &str) -> Stages {
@@ -77,9 +81,9 @@ pub(super) fn to_table(servers: &[ServerStages]) -> String {
         }
         let _ = writeln!(
             text,
-            "\n{:<22}{:>12}{:>12}   since the server's start:{:>9}{:>11}{:>11}{:>11}",
+            "\n{:<27}{:>12}{:>12}   since the server's start:{:>9}{:>11}{:>11}{:>11}",
             format!("stages of {}", stages.server),
-            "in this run",
+            "with warm-up",
             "mean us",
             "p50",
             "p99",
@@ -94,7 +98,7 @@ pub(super) fn to_table(servers: &[ServerStages]) -> String {
             let mean = if count > 0.0 { sum / count } else { 0.0 };
             let _ = writeln!(
                 text,
-                "{stage:<22}{count:>12.0}{mean:>12.1}{:>35.1}{:>11.1}{:>11.1}{:>11.1}",
+                "{stage:<27}{count:>12.0}{mean:>12.1}{:>35.1}{:>11.1}{:>11.1}{:>11.1}",
                 figure("p50"),
                 figure("p99"),
                 figure("p999"),

@@ -25,7 +25,13 @@ const ARMED: u32 = 2;
 #[derive(Debug)]
 pub(super) struct Watch {
     watchers: u32,
+    /// The watches that were set since the last write. An earlier watch does not count, because its event is still on
+    /// the way, and another write would restart that event's clock.
     armed: u32,
+    /// The number of writes so far. A watcher's `counter` has the round in which it has set its watch.
+    round: u32,
+    /// Whether a write was sent that has not succeeded. If it is no longer in flight, it is sent again.
+    is_writing: bool,
     get: Template,
     set: Template,
     path: String,
@@ -39,6 +45,8 @@ impl Watch {
         Self {
             watchers,
             armed: 0,
+            round: 0,
+            is_writing: false,
             get: read(OpCode::GET_DATA, &layout.key(), true),
             set: set(&layout.key(), &layout.pattern),
             path: layout.key_of(0),
@@ -50,11 +58,12 @@ impl Watch {
 impl Work for Watch {
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool {
         if connection.number == 0 {
-            if self.armed < self.watchers || connection.outstanding() > 0 {
+            if (self.armed < self.watchers && !self.is_writing) || connection.outstanding() > 0 {
                 return false;
             }
             connection.push(&self.set, &[0], Slot { since, key: 0, op: Op::Set });
             self.set_since = Some(since);
+            (self.armed, self.round, self.is_writing) = (0, self.round.wrapping_add(1), true);
             return true;
         }
         if connection.step != IDLE {
@@ -66,6 +75,7 @@ impl Work for Watch {
     }
 
     fn check(&mut self, _: &Connection, slot: Slot, _: i64, body: &[u8]) -> Result<(), &'static str> {
+        self.is_writing &= slot.op != Op::Set;
         let is_right = match slot.op {
             Op::Set => body.len() == Stat::LEN,
             _ => body.len() >= Stat::LEN + 4,
@@ -76,7 +86,7 @@ impl Work for Watch {
     fn answered(&mut self, connection: &mut Connection, slot: Slot, _: u64, _: &mut Recorder) -> After {
         match slot.op {
             Op::Watch => {
-                connection.step = ARMED;
+                (connection.step, connection.counter) = (ARMED, self.round);
                 self.armed += 1;
                 if self.armed == self.watchers { After::First } else { After::Go }
             }
@@ -106,19 +116,38 @@ impl Work for Watch {
             return Err("watch event before the first setData");
         };
         connection.step = IDLE;
-        self.armed -= 1;
+        self.armed -= u32::from(connection.counter == self.round);
         record.answer(Slot { since, key: 0, op: Op::Event }, now);
         Ok(())
     }
 
+    fn awaits_event(&self, connection: &Connection) -> bool {
+        connection.step == ARMED && connection.counter != self.round && !self.is_writing
+    }
+
     fn lost(&mut self, connection: &mut Connection) {
         if connection.number != 0 {
-            self.armed -= u32::from(connection.step == ARMED);
+            self.armed -= u32::from(connection.step == ARMED && connection.counter == self.round);
             connection.step = IDLE;
         }
     }
+}
 
-    fn op(&self) -> Op {
-        Op::Set
+#[cfg(test)]
+mod tests {
+    use super::super::template::Pattern;
+    use super::*;
+
+    #[test]
+    fn the_writer_waits_for_events_that_its_response_has_overtaken() {
+        let mut work = Watch::new(1, &Layout { root: "/r".into(), scratch: "/r/s".into(), pattern: Pattern::new(0) });
+        let (mut writer, mut watcher) = (Connection::new(0, 0, 2), Connection::new(1, 0, 2));
+        for (connection, len) in [(&mut watcher, Stat::LEN + 4), (&mut writer, Stat::LEN)] {
+            assert!(work.next(connection, 0));
+            let slot = connection.answer(1).expect("a request was sent");
+            assert_eq!(work.check(connection, slot, 1, &vec![0; len]), Ok(()));
+            work.answered(connection, slot, 0, &mut Recorder::silent());
+        }
+        assert!(work.awaits_event(&watcher) && !work.next(&mut writer, 0));
     }
 }

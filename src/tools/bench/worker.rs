@@ -85,15 +85,15 @@ pub(super) trait Work: Send {
         Err("unexpected watch event")
     }
 
+    /// Whether a watch event is on its way to this connection, for which the end of the run must wait.
+    fn awaits_event(&self, _connection: &Connection) -> bool {
+        false
+    }
+
     /// Whether all requests have been issued. An endless workload never returns true, and runs until the plan's end
     /// time.
     fn is_done(&self) -> bool {
         false
-    }
-
-    /// The operation type under which the statistics record requests that were due but never sent.
-    fn op(&self) -> Op {
-        Op::Get
     }
 }
 
@@ -254,11 +254,11 @@ impl Worker {
             self.issuing = now < plan.until && !work.is_done() && !plan.stop.load(Ordering::Relaxed);
             if !self.issuing {
                 let since = *ending_since.get_or_insert(now);
-                if !self.connections.iter().any(|connection| is_busy(connection, plan, self.churns)) {
+                if !self.connections.iter().any(|each| is_busy(each, plan, self.churns) || work.awaits_event(each)) {
                     break;
                 }
                 if now - since > STALL_TIMEOUT && plan.until != u64::MAX {
-                    self.abort_waiting(record);
+                    self.abort_waiting(work, record);
                     break;
                 }
             }
@@ -290,9 +290,10 @@ impl Worker {
                 self.tick(work, plan, record, now)?;
             }
         }
+        record.roll_over(self.clock());
         // Record the requests that were due but never sent. Skip this if the workload had no requests left to send.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
-            self.count_never_sent(work.op(), pace, plan.until.min(now), record);
+            self.count_never_sent(pace, plan.until.min(ending_since.unwrap_or(now)), record);
         }
         Ok(())
     }
@@ -317,6 +318,13 @@ impl Worker {
     /// Appends to the list `due` the index of each connection whose next request is scheduled for `now` or earlier. No
     /// connection is added twice.
     fn collect_due(&mut self, pace: &Pace, now: u64, due: &mut Vec<usize>) {
+        // Skip all whole passes but one. Otherwise a rate that is far too high would leave no time to send.
+        let passes = (now.saturating_sub(self.due(pace)) as f64 / (pace.interval_ns * pace.connections as f64)) as u64;
+        if passes > 1 {
+            let paced = pace.paced(self.connections.len());
+            self.connections[..paced].iter_mut().for_each(|connection| connection.owed += passes - 1);
+            self.cursor.1 += passes - 1;
+        }
         while self.due(pace) <= now {
             let (at, pass) = self.cursor;
             let connection = &mut self.connections[at];
@@ -331,11 +339,14 @@ impl Worker {
     }
 
     /// Adds to `record` the requests that were due but never sent.
-    fn count_never_sent(&mut self, op: Op, pace: &Pace, end: u64, record: &mut Recorder) {
+    fn count_never_sent(&mut self, pace: &Pace, end: u64, record: &mut Recorder) {
         self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
         for connection in &mut self.connections {
-            for issued in connection.issued..connection.issued + connection.owed {
-                record.never_sent(op, end.saturating_sub(pace.due(connection.number, issued)));
+            // A rate that is far too high leaves billions, so record them in groups.
+            let group = connection.owed / 1000 + 1;
+            for first in (0..connection.owed).step_by(group as usize) {
+                let waited = end.saturating_sub(pace.due(connection.number, connection.issued + first));
+                record.never_sent(waited, group.min(connection.owed - first));
             }
             connection.owed = 0;
         }
@@ -473,7 +484,7 @@ impl Worker {
         let mut now = None;
         let mut is_first_waiting = false;
         if ready.readable {
-            match self.receive(at, ready.ended, work, plan, record) {
+            match self.receive(at, ready.ended, work, record) {
                 Ok((read_at, is_waiting)) => (now, is_first_waiting) = (Some(read_at), is_waiting),
                 Err(lost) => return self.lose(at, &lost, work, plan, record),
             }
@@ -508,7 +519,6 @@ impl Worker {
         at: usize,
         has_ended: bool,
         work: &mut dyn Work,
-        plan: &Plan<'_>,
         record: &mut Recorder,
     ) -> Result<(u64, bool), Lost> {
         let mut now = self.clock();
@@ -529,7 +539,7 @@ impl Worker {
             self.received_at = now;
             record.received(len, now);
             let was_opening = connection.state == State::Opening;
-            let mut context = ReadContext { access: &self.access, connection, work, plan, record, now };
+            let mut context = ReadContext { access: &self.access, connection, work, record, now };
             let end = if context.connection.input.is_empty() {
                 context.frames(&self.buffer[..len]).map(|(used, end)| {
                     context.connection.input.extend_from_slice(&self.buffer[used..len]);
@@ -611,9 +621,11 @@ impl Worker {
         record: &mut Recorder,
     ) -> Result<(), String> {
         let address = self.hosts[self.connections[at].host];
-        record.refused(&format!("{address}: {error}"));
+        let advice = if is_hangup(error) { &self.access.advice.no_session } else { "" };
+        let why = format!("{address}: {error}{advice}");
+        record.refused(&why);
         self.disconnect(at);
-        if plan.strict { Err(format!("cannot connect to {address}: {error}")) } else { Ok(()) }
+        if plan.strict { Err(format!("cannot connect to {why}")) } else { Ok(()) }
     }
 
     /// Handles an unexpected connection loss.
@@ -634,9 +646,17 @@ impl Worker {
         if let Lost::Protocol(what) = lost {
             record.wrong(Op::Connect, what);
         }
+        let advice = match lost {
+            Lost::Protocol(_) => "",
+            Lost::Socket(error) if !is_hangup(error) => "",
+            _ if connection.awaits_session() => &self.access.advice.no_session,
+            _ if connection.outstanding() > 0 => &self.access.advice.no_answer,
+            _ => "",
+        };
+        let why = format!("{address}: {lost}{advice}");
         let requests = self.disconnect(at);
-        record.lost(&format!("{address}: {lost}"), requests);
-        if plan.strict { Err(format!("lost connection to {address}: {lost}")) } else { Ok(()) }
+        record.lost(&why, requests);
+        if plan.strict { Err(format!("lost connection to {why}")) } else { Ok(()) }
     }
 
     /// Closes the connection and schedules a retry with the next host. Returns the number of lost requests.
@@ -684,15 +704,20 @@ impl Worker {
     }
 
     /// Closes the connections that are still waiting, and counts their requests as unanswered.
-    fn abort_waiting(&mut self, record: &mut Recorder) {
+    pub(super) fn abort_waiting(&mut self, work: &dyn Work, record: &mut Recorder) {
         for connection in &mut self.connections {
             let was_opening = matches!(connection.state, State::Connecting | State::Opening);
-            if connection.outstanding() > 0 || was_opening {
+            if connection.outstanding() > 0 || was_opening || work.awaits_event(connection) {
                 self.opening -= usize::from(was_opening);
                 record.faults.unanswered += connection.drop_stream(0).max(1);
             }
         }
     }
+}
+
+/// Whether the server has accepted the connection, and then closed it.
+fn is_hangup(error: &std::io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
 
 /// Whether the run must still wait for this connection.
@@ -705,16 +730,15 @@ fn is_busy(connection: &Connection, plan: &Plan<'_>, churns: bool) -> bool {
 }
 
 /// The state needed to process the bytes that one socket read returned.
-struct ReadContext<'a, 'p> {
+struct ReadContext<'a> {
     access: &'a Access,
     connection: &'a mut Connection,
     work: &'a mut dyn Work,
-    plan: &'a Plan<'p>,
     record: &'a mut Recorder,
     now: u64,
 }
 
-impl ReadContext<'_, '_> {
+impl ReadContext<'_> {
     /// Handles all complete frames. Returns the number of bytes consumed and the next action.
     fn frames(&mut self, bytes: &[u8]) -> Result<(usize, After), Lost> {
         let mut at = 0;
@@ -743,7 +767,7 @@ impl ReadContext<'_, '_> {
         }
         if self.work.churns() && self.connection.is_open() {
             let slot = Slot { since: self.connection.open_since, key: 0, op: Op::Connect };
-            self.good(slot);
+            self.record.answer(slot, self.now);
         }
         Ok(())
     }
@@ -776,18 +800,10 @@ impl ReadContext<'_, '_> {
         } else {
             self.connection.zxid_seen = zxid;
             match self.work.check(self.connection, slot, zxid, body) {
-                Ok(()) => self.good(slot),
+                Ok(()) => self.record.answer(slot, self.now),
                 Err(what) => self.record.wrong(slot.op, what),
             }
         }
         Ok(self.work.answered(self.connection, slot, self.now, self.record))
-    }
-
-    fn good(&mut self, slot: Slot) {
-        if self.now < self.plan.until {
-            self.record.answer(slot, self.now);
-        } else if self.plan.pace.is_some() {
-            self.record.late_answer(slot, self.now);
-        }
     }
 }
