@@ -90,7 +90,7 @@ def two_runs(server, folder):
     for file in files:
         with open(file) as text:
             run = json.load(text)
-        assert run["format"] == "zoo-bench-1" and run["operations"] > 100 and len(run["timeline"]) == 3, run
+        assert run["format"] == "zoo-bench-1" and run["operations"] > 100 and len(run["timeline"]) == int(run["seconds"]) >= 3, run
         assert len(run["percentiles"]) > 20, run["percentiles"]
         assert run["percentiles"][-1][1] == run["latency_us"]["max"], (run["percentiles"][-1], run["latency_us"])
     with open(os.path.join(folder, "closed.hgrm")) as text:
@@ -167,7 +167,7 @@ def test_report_page(start_server, tmp_path):
     for figure in ("percentiles", "throughput", "latency"):
         paths = shown.paths.get(figure, [])
         assert [name for name, _ in paths] == [NAME, "at a rate"], f"{figure}: {paths}"
-        least = 20 if figure == "percentiles" else 3
+        least = {"percentiles": 20, "throughput": 3, "latency": 1}[figure]
         for name, path in paths:
             points = [tuple(map(float, point.split())) for point in re.split("[ML]", path)[1:]]
             assert len(points) >= least, f"{figure}: {name} has {len(points)} points"
@@ -189,3 +189,27 @@ def test_report_page(start_server, tmp_path):
     assert requests_of_page(net_log) == {"http://127.0.0.1:9/x.png"}, requests_of_page(net_log)
     if screenshot := os.environ.get("ZOO_TEST_SCREENSHOT"):
         browse(page, tmp_path, f"--screenshot={os.path.abspath(screenshot)}")
+
+
+@pytest.mark.chromium
+@pytest.mark.full
+def test_report_plots_latency_against_throughput(server, tmp_path):
+    file, page = tmp_path / "sweep.json", tmp_path / "report.html"
+    bench("get", "--hosts", server.address, "--rate", "1k,3k,9k,900M", "--duration", "2s", "--warm-up", "0", "--json", file)
+    runs = json.loads(file.read_text())
+    # The verdicts and the stall must not depend on this machine.
+    for run, is_sustained in zip(runs, (True, True, False, False), strict=True):
+        run["sustained"] = is_sustained
+    runs[0]["timeline"] = [[0, 1000, 200, 300, 400], [1, 0, 0, 0, 0]]
+    file.write_text(json.dumps(runs))
+    bench("report", file, "-o", page)
+    dom, said = browse(page, tmp_path, "--enable-logging=stderr", "--dump-dom")
+    assert "CONSOLE" not in said, said
+    shown = Page()
+    shown.feed(dom)
+    assert [path.count("L") for _, path in shown.paths["sweep"]] == [3]
+    assert "L" not in shown.paths["latency"][0][1], "a second without answers has no latency"
+    environment = runs[0]["environment"]
+    assert {"get: the highest sustained rate is 3,000 /s.", environment["machine"], environment["servers"][0]["version"]} <= set(
+        shown.cells
+    )

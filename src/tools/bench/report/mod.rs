@@ -31,11 +31,19 @@ const FIELDS: [&str; 12] = [
 /// Reads the result files of the runs and writes the HTML report.
 pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut runs = Vec::new();
-    for file in &args.runs {
+    for (number, file) in args.runs.iter().enumerate() {
         let bad = |words: String| Failure::Usage(format!("{}: {words}", file.display()));
         let text = fs::read_to_string(file).map_err(|error| bad(error.to_string()))?;
-        let run: Value = serde_json::from_str(&text).map_err(|error| bad(error.to_string()))?;
-        runs.push(checked(run).map_err(bad)?);
+        let found = match serde_json::from_str(&text).map_err(|error| bad(error.to_string()))? {
+            Value::Array(sweep) if !sweep.is_empty() => sweep,
+            run => vec![run],
+        };
+        for run in found {
+            let mut run = checked(run).map_err(bad)?;
+            // The page draws one curve for the rates of each file.
+            run["file"] = number.into();
+            runs.push(run);
+        }
     }
     fs::write(&args.output, page(&args.title, runs))
         .map_err(|error| Failure::Run(format!("cannot write {}: {error}", args.output.display())))?;

@@ -4,7 +4,7 @@
   const DASHES = ["", "7 4", "2 4", "10 4 2 4"];
   const COLOURS = 8;
   const shown = runs.map(() => true);
-  const settings = { scale: "log", moment: "p99" };
+  const settings = { scale: "log", moment: "p99", percentile: "p99" };
 
   const colour = (i) => `var(--c${i % COLOURS})`;
   const dash = (i) => DASHES[Math.floor(i / COLOURS) % DASHES.length];
@@ -44,8 +44,15 @@
   const row = (cell, ...cells) => el("tr", {}, ...cells.map((content) =>
     content instanceof Node ? content : el(cell, {}, String(content))));
 
+  // A file with several rates is a sweep. It has the color of its first run.
+  const files = [...new Set(runs.map((run) => run.file))].map((file) => runs.filter((run) => run.file === file))
+    .map((steps) => ({ run: runs.indexOf(steps[0]), name: steps[0].name, steps }));
+  const sweeps = files.filter(({ steps }) => steps.length > 1);
+  for (const step of sweeps.flatMap(({ steps }) => steps)) step.name += ` at ${short(step.options.rate)}/s`;
+
   // ---- tables
   const faults = (run) => Object.values(run.errors).reduce((sum, n) => sum + n, 0) + run.wrong;
+  const isGood = (run) => run.operations > 0 && !faults(run) && run.sustained !== false;
   const load = (run) => `${run.options.connections} × ${run.options.outstanding}`;
 
   function runsTable() {
@@ -55,9 +62,9 @@
     // Highlight the best value only if all runs have the same workload and the same rate.
     const alike = runs.length > 1 && new Set(runs.map((run) => `${run.workload} ${run.options.rate}`)).size === 1;
     const best = (value, least) => {
-      const values = runs.map(value);
+      const values = runs.filter(isGood).map(value);
       const found = least ? Math.min(...values) : Math.max(...values);
-      return (i) => alike && values[i] === found;
+      return (i) => alike && isGood(runs[i]) && value(runs[i]) === found;
     };
     const bests = { per_second: best((run) => run.per_second, false) };
     for (const key of ["p50", "p90", "p99", "p999", "p9999", "max"]) bests[key] = best((run) => run.latency_us[key], true);
@@ -71,10 +78,12 @@
         el("td", { class: "name", title: `${run.name} · ${run.servers.join(", ")}` }, swatch(i), run.name),
         run.workload, load(run), run.options.rate ? short(run.options.rate) + "/s" : "closed loop",
         figure("per_second", grouped(run.per_second)),
-        i === 0 ? "–" : (run.per_second / runs[0].per_second).toFixed(2) + " ×",
-        ...["p50", "p90", "p99", "p999", "p9999", "max"].map((key) => figure(key, time(run.latency_us[key]))),
-        el("td", { class: bad || run.unsent ? "bad" : "", title: words.join("\n") },
-          bad ? grouped(bad) : run.unsent ? "rate not reached" : "0")));
+        i === 0 || run.workload !== runs[0].workload || !runs[0].operations ? "–"
+          : (run.per_second / runs[0].per_second).toFixed(2) + " ×",
+        ...["p50", "p90", "p99", "p999", "p9999", "max"].map((key) => figure(key, run.operations ? time(run.latency_us[key]) : "–")),
+        el("td", { class: isGood(run) ? "" : "bad", title: words.join("\n") },
+          bad ? grouped(bad) : run.sustained === false ? "not sustained" : "0")));
+      if (run.warnings?.length) document.getElementById("warnings").append(el("li", {}, `${run.name}: ${run.warnings.join(" ")}`));
     });
   }
 
@@ -109,6 +118,28 @@
       }
     });
     document.getElementById("stages").hidden = !table.hasChildNodes();
+  }
+
+  function environmentTable() {
+    const table = document.getElementById("environment-table");
+    table.append(row("th", "run", "process", "version", "machine"));
+    for (const { run, name, steps: [{ environment }] } of files) {
+      if (!environment) continue;
+      const add = (...cells) => table.append(row("td", el("td", { class: "name" }, swatch(run), name), ...cells));
+      for (const { address, mode, version, machine } of environment.servers) {
+        add(`${mode ?? "server"} ${address}`, version, machine ?? "unknown: add envi to 4lw.commands.whitelist");
+      }
+      add("load generator", environment.version, environment.machine);
+    }
+  }
+
+  function sustainedRates() {
+    document.getElementById("rates").hidden = !sweeps.length;
+    for (const { run, name, steps } of sweeps) {
+      const rates = steps.filter((step) => step.sustained).map((step) => step.options.rate);
+      const verdict = rates.length ? `the highest sustained rate is ${Math.max(...rates).toLocaleString("en-US")} /s` : "no rate was sustained";
+      document.getElementById("sustained").append(el("div", {}, swatch(run), `${name}: ${verdict}.`));
+    }
   }
 
   function optionsTable() {
@@ -159,6 +190,7 @@
   }
 
   // One plot: `series` are { run, points: [[x, y], ...] }; an axis maps values to 0..1 and lists its ticks.
+  // A point of a sweep has its run as a third value.
   function plot(id, title, series, x, y, describe) {
     const figure = document.getElementById(id);
     const wide = WIDTH - LEFT - RIGHT, high = HEIGHT - TOP - BOTTOM;
@@ -182,6 +214,10 @@
         class: "series", d: path, stroke: colour(run), "stroke-dasharray": dash(run), "data-run": runs[run].name,
         "data-points": points.length,
       }));
+      for (const [vx, vy, step] of points.filter((point) => point[2])) {
+        const fill = step.sustained ? colour(run) : "var(--card)";
+        root.append(svg("circle", { cx: px(vx), cy: py(vy), r: 4.5, stroke: colour(run), "stroke-width": 2, fill }));
+      }
     }
     const cursor = svg("line", { class: "cursor", y1: TOP, y2: TOP + high, visibility: "hidden" });
     root.append(cursor);
@@ -200,7 +236,7 @@
       cursor.setAttribute("x2", px(nearest.point[0]));
       cursor.setAttribute("visibility", "visible");
       tip.replaceChildren(el("b", {}, describe(nearest.point[0])), ...near.map(({ run, point }) =>
-        el("div", {}, el("span", {}, swatch(run), runs[run].name), el("span", {}, y.exact(point[1])))));
+        el("div", {}, el("span", {}, swatch(run), (point[2] ?? runs[run]).name), el("span", {}, y.exact(point[1])))));
       tip.hidden = false;
       const left = event.clientX + 18 + tip.offsetWidth > innerWidth ? event.clientX - 18 - tip.offsetWidth : event.clientX + 18;
       tip.style.left = Math.max(4, left) + "px";
@@ -239,8 +275,9 @@
   }
 
   function overTime(id, title, value, axis) {
-    const series = visible().map(({ run, of }) => ({ run, points: of.timeline.map((moment) => [moment[0] + 1, value(moment)]) }))
-      .filter(({ points }) => points.length);
+    const series = visible().map(({ run, of }) => ({
+      run, points: of.timeline.map((moment) => [moment[0] + 1, value(moment)]).filter(([, y]) => y !== null),
+    })).filter(({ points }) => points.length);
     const seconds = series.flatMap(({ points }) => points.map(([second]) => second));
     const most = Math.max(2, ...seconds);
     const whole = roundTicks(most - 1, 10).map((tick) => tick + 1).filter((tick) => Number.isInteger(tick) && tick <= most);
@@ -253,11 +290,24 @@
     return { at: linear(0, most), ticks: roundTicks(most, 5), format: (n) => short(n), exact: (n) => grouped(n) + " /s" };
   }
 
+  function againstThroughput() {
+    const series = sweeps.map(({ run, steps }) => ({
+      run,
+      points: steps.filter((step) => step.operations).sort((a, b) => a.options.rate - b.options.rate)
+        .map((step) => [step.per_second, step.latency_us[settings.percentile], step]),
+    })).filter(({ points }) => points.length);
+    const all = series.flatMap(({ points }) => points);
+    const x = { ...throughputAxis(all.map(([rate]) => rate)), title: "answered operations per second" };
+    plot("sweep", "Latency against throughput", series, x, timeAxis(all.map(([, latency]) => latency), "log"), x.exact);
+  }
+
   function draw() {
+    againstThroughput();
     percentiles();
     overTime("throughput", "Operations in each second", (moment) => moment[1], throughputAxis);
     const column = { p50: 2, p99: 3, max: 4 }[settings.moment];
-    overTime("latency", `${settings.moment} of each second`, (moment) => moment[column], (values) => timeAxis(values, "log"));
+    // A second without answers has no latency. As a zero, a stall would look like the best second.
+    overTime("latency", `${settings.moment} of each second`, (moment) => (moment[1] ? moment[column] : null), (values) => timeAxis(values, "log"));
   }
 
   // ---- controls
@@ -290,6 +340,8 @@
   runsTable();
   operationsTable();
   stagesTable();
+  environmentTable();
+  sustainedRates();
   optionsTable();
   draw();
 })();
