@@ -18,7 +18,7 @@ const PREFIX_LEN: usize = 5;
 const WINDOW_BYTES: u32 = 16 << 20;
 
 /// etcd's errors for writes that it cannot keep up with. ZooKeeper makes such writes wait instead.
-const OVERLOADS: [&str; 2] = ["too many requests", "request timed out"];
+const OVERLOADS: [&str; 3] = ["too many requests", "request timed out", "context deadline exceeded"];
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
