@@ -27,7 +27,7 @@ use zoo_runtime::rt::ring::{self, Durability, Ring};
 const LOG_ID: u64 = 0x0be7_c410;
 /// A record's payload length: a setData of 100 bytes in Apache's record format, including header and digest.
 const PAYLOAD_LEN: usize = 184;
-/// The number of warm-up frames: enough for the current and the next segments to be zero-filled.
+/// The number of warm-up frames. If they are short, that is enough for the current and the next segments to be zero-filled.
 pub(crate) const WARM_UP_FRAMES: usize = 640;
 
 /// A log in a folder.

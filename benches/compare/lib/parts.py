@@ -151,7 +151,7 @@ def thread_costs(part):
 def fio(part):
     result = Path(part.options.folder, "fio", "result.json")
     result.unlink(missing_ok=True)
-    words = ["--folder", result.parent, "--rounds", str(part.options.rounds), "--only", "efficiency"]
+    words = ["--folder", result.parent, "--rounds", str(part.options.rounds), "--only", "latency", "--only", "efficiency"]
     os.sync()
     # Its exit code also reports a missed target, which the table shows.
     subprocess.run([Path(ROOT, "fio-profiles", "run"), *words, *["--seconds", "0.2"] * part.options.quick], stdout=sys.stderr)

@@ -402,6 +402,11 @@ impl<T: Send> Receiver<T> {
         self.queue().is_empty()
     }
 
+    /// Whether [`Receiver::try_recv_many`] would return neither a message nor an error.
+    pub fn is_idle(&self) -> bool {
+        self.is_empty() && !self.queue().is_disconnected() && !self.shared.closed.load(Ordering::SeqCst)
+    }
+
     fn wait_on_executor(&mut self, cx: &Context<'_>) {
         let local = Local::current();
         let slot = *self.slot.get_or_insert_with(|| {

@@ -96,8 +96,8 @@ pub(super) fn run(
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
             return ended;
         }
-        // Every wait for the disk takes the ring of the doorbell. So sleep only if the inbox is empty now.
-        if let Err(error) = disk.wait(!again && inbox.is_empty(), &mut completions) {
+        // Every wait for the disk takes the ring of the doorbell. So sleep only if the inbox is idle now.
+        if let Err(error) = disk.wait(!again && inbox.is_idle(), &mut completions) {
             return failed(error.into());
         }
         for completion in completions.drain(..) {
@@ -115,7 +115,7 @@ pub(super) fn run(
             reporter.send(LogMessage::SlowDisk(span));
         }
         if core.is_quiet()
-            && inbox.is_empty()
+            && inbox.is_idle()
             && let Some(rest) = core.remaining_pause()
         {
             disk.pause(rest.max(SLICE_PAUSE));

@@ -6,6 +6,11 @@ use zoo_runtime::rt::{cgroup, interrupts, limits, process};
 
 use crate::config::Machine;
 
+/// By default, each shard needs this much of the limits. A small container on a large machine would otherwise spend its
+/// memory and its descriptors on threads.
+const MEMORY_PER_SHARD: u64 = 64 << 20;
+const FILES_PER_SHARD: u64 = 128;
+
 /// Finds the cores that this process may use, and whether it shares them.
 pub(super) fn machine() -> Machine {
     let (allowed, online, quota) = (limits::cores().ok(), process::cores_online(), cgroup::cpu_quota());
@@ -16,7 +21,9 @@ pub(super) fn machine() -> Machine {
     };
     let is_exclusive = allowed.as_ref().is_some_and(|cores| is_exclusive(cores.len(), online, quota, platform));
     let cores = allowed.unwrap_or_else(|| (0..online.max(1)).collect());
-    Machine { cores, quota, memory: Memory::find().limit(), is_exclusive, core_of_disk: interrupts::core_of_disk }
+    let files = limits::open_files().map_or(u64::MAX, |limit| limit.hard);
+    let shards_max = (Memory::find().limit() / MEMORY_PER_SHARD).min(files / FILES_PER_SHARD) as usize;
+    Machine { cores, quota, shards_max, is_exclusive, core_of_disk: interrupts::core_of_disk }
 }
 
 /// Where the process runs.

@@ -49,10 +49,6 @@ declare! {
 /// Maximum number of shards. A shard's number must fit in a `u8`.
 const SHARDS_MAX: usize = 256;
 
-/// By default, each shard needs about this much of the memory limit. A small container on a large machine would otherwise spend
-/// its memory on threads, and each would get only a sliver of the limits.
-const MEMORY_PER_SHARD: u64 = 64 << 20;
-
 /// On a machine with this many cores or fewer, the replica thread shares its core by default.
 const SHARED_CORES_MAX: usize = 4;
 
@@ -63,8 +59,8 @@ pub struct Machine {
     pub cores: Vec<usize>,
     /// The number of cores whose time the process may use, if it has a CPU quota. At least 1.
     pub quota: Option<usize>,
-    /// The bytes of memory that the process may use.
-    pub memory: u64,
+    /// About how many shards the process's other limits allow.
+    pub shards_max: usize,
     /// Whether `cores` are reserved for this process.
     pub is_exclusive: bool,
     /// Returns the core that handles the interrupts of the disk that holds the given folder. Returns `None` unless
@@ -76,7 +72,7 @@ impl Machine {
     /// Creates a machine that has the exclusive `cores`. Its disks are not tied to any core, so `core_of_disk` always
     /// returns `None`.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
-        Self { cores: cores.into(), quota: None, memory: u64::MAX, is_exclusive: true, core_of_disk: |_| None }
+        Self { cores: cores.into(), quota: None, shards_max: usize::MAX, is_exclusive: true, core_of_disk: |_| None }
     }
 }
 
@@ -182,7 +178,7 @@ impl Cores {
             );
         }
         let all = &machine.cores[..];
-        let affordable = (machine.memory / MEMORY_PER_SHARD) as usize + 2;
+        let affordable = machine.shards_max.saturating_add(2);
         // More shards than the quota suggests need cores too.
         let wanted =
             machine.quota.unwrap_or(usize::MAX).min(affordable).max(settings.shards.unwrap_or(0)).min(all.len());
@@ -349,7 +345,7 @@ mod tests {
         assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1));
         assert_eq!(cores(32), pinned(&Vec::from_iter(2..32), 0, 1));
         assert_eq!(cores(300), pinned(&Vec::from_iter(2..SHARDS_MAX + 2), 0, 1));
-        let small = Machine { memory: 512 << 20, ..Machine::with_cores(Vec::from_iter(0..64)) };
+        let small = Machine { shards_max: 8, ..Machine::with_cores(Vec::from_iter(0..64)) };
         let cores = Cores::choose(&small, None, &CoreSettings::default()).unwrap();
         assert_eq!((cores.shards.len(), cores.is_pinned), (8, false));
     }

@@ -147,6 +147,7 @@ def zoo_binary():
 def thread_keys(shards):
     """The threads of a large machine. The replica gets its own, if there are two cores."""
     cores = sorted(os.sched_getaffinity(0))
+    random.SystemRandom().shuffle(cores)  # or all servers would share the same
     return {"zoo.shards": shards, "zoo.shard.cores": ",".join(map(str, cores)), "zoo.replica.core": cores[-1], "zoo.log.core": cores[0]}
 
 
@@ -201,8 +202,10 @@ class Server:
             "admin.enableServer": "false",
             "4lw.commands.whitelist": "*",
         }
-        if kind == "zoo" and "ZOO_TEST_SHARDS" in os.environ and "zoo.shards" not in (config or {}):
-            keys |= thread_keys(os.environ["ZOO_TEST_SHARDS"])
+        if kind == "zoo" and "ZOO_TEST_SHARDS" in os.environ:
+            keys["zoo.shards"] = os.environ["ZOO_TEST_SHARDS"]
+        if kind == "zoo" and "ZOO_TEST_LARGE" in os.environ and not {"zoo.shards", "zoo.pin"} & set(config or {}):
+            keys |= thread_keys(8)
         keys.update(config or {})
         self.keys = {key: value for key, value in keys.items() if value is not None}
         self.secure_port = self.keys.get("secureClientPort")

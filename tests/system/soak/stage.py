@@ -22,7 +22,7 @@ CONFIG = (
     SAMPLE_CONFIG
     | reconfig.CONFIG
     | {"preAllocSize": 16 << 10, "snapCount": 10_000, "4lw.commands.whitelist": "*,ydld,rqld"}
-    | ({} if "ZOO_TEST_SHARDS" in os.environ else {"zoo.shards": 2, "zoo.pin": "false"})
+    | ({} if "ZOO_TEST_LARGE" in os.environ else {"zoo.shards": 2, "zoo.pin": "false"})
 )
 # The bound of every wait. It is far above all timeouts, so that only a lack of progress reaches it.
 PATIENCE = 180.0

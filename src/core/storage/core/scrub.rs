@@ -30,6 +30,7 @@ const RECENT_EVERY: Duration = Duration::from_secs(60);
 /// Each slice that a check reads postpones the next check by this time, which makes about a minute for each MiB. A
 /// segment is read from its start, so the checks would otherwise read many times what clients write.
 const RECENT_SLICE_PAUSE: Duration = Duration::from_secs(4);
+const RECENT_PAUSE_MAX: Duration = Duration::from_hours(1);
 
 /// The bytes that one slice reads.
 const SLICE_LEN: usize = 64 << 10;
@@ -153,6 +154,7 @@ impl LogCore {
         let recent_at = now + interval.min(RECENT_EVERY);
         let first = || Schedule { ticked_at: now, pass_at: now + interval.min(FIRST_PASS_AFTER), recent_at };
         let schedule = self.scrub.schedule.get_or_insert_with(first);
+        schedule.recent_at = schedule.recent_at.min(now + interval.min(RECENT_PAUSE_MAX));
         let elapsed = now.since(mem::replace(&mut schedule.ticked_at, now)).min(Duration::from_secs(1));
         let rate = if self.activity.is_idle(now) { IDLE_RATE } else { BUSY_RATE };
         self.scrub.budget = rate * elapsed.as_micros() as u64 / 1_000_000;
