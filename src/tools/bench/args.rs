@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
-use super::connection::Op;
 use super::keys::Distribution;
+use super::op::Op;
 use crate::command::connect::ConnectArgs;
 use crate::command::units::{parse_duration, parse_rate};
 

@@ -5,7 +5,8 @@ use zoo_core::wire::create_mode::CreateMode;
 use zoo_core::wire::op::OpCode;
 
 use super::args::Workload;
-use super::connection::{Connection, Op, Slot};
+use super::connection::{Connection, Slot};
+use super::op::Op;
 use super::record::Recorder;
 use super::requests::{Layout, check_empty, check_path, create};
 use super::template::{NUMBER_MAX, Template};

@@ -34,6 +34,7 @@ mod environment;
 mod hlog;
 mod keys;
 mod load;
+mod op;
 mod outcome;
 mod progress;
 mod recipe;

@@ -10,9 +10,9 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::args::LoadArgs;
-use super::connection::Op;
 use super::environment::Environment;
 use super::hlog::{self, Intervals};
+use super::op::Op;
 use super::record::Faults;
 use super::stages::{self, ServerStages};
 use crate::command::columns::{grouped, size};

@@ -11,7 +11,8 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{PathVersionRequest, PathWatchRequest};
 use zoo_core::wire::watch_event::EventType;
 
-use super::connection::{Connection, Op, Slot};
+use super::connection::{Connection, Slot};
+use super::op::Op;
 use super::record::Recorder;
 use super::requests::{Layout, check_empty, create, read};
 use super::template::{PLACEHOLDERS, Template};

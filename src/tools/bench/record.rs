@@ -7,7 +7,8 @@ use hdrhistogram::Histogram;
 use zoo_core::wire::error_code::ErrorCode;
 
 use super::advice;
-use super::connection::{Op, Slot};
+use super::connection::Slot;
+use super::op::Op;
 
 /// One hour, in nanoseconds. Longer latencies are clamped to this value.
 const LATENCY_MAX: u64 = 3_600_000_000_000;

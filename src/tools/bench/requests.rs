@@ -8,8 +8,9 @@ use zoo_core::wire::request::{CreateRequest, PathVersionRequest, PathWatchReques
 use zoo_core::wire::stat::Stat;
 
 use super::args::{LoadArgs, Workload};
-use super::connection::{Connection, Op, Slot};
+use super::connection::{Connection, Slot};
 use super::keys::Keys;
+use super::op::Op;
 use super::template::{DIGITS, NUMBER_MAX, PLACEHOLDERS, Pattern, Template, digits};
 use super::worker::Work;
 

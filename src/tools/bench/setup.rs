@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::op::OpCode;
 
-use super::connection::{Connection, Op, Slot};
+use super::connection::{Connection, Slot};
+use super::op::Op;
 use super::record::Recorder;
 use super::template::Template;
 use super::worker::{After, Work};

@@ -10,7 +10,8 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::stat::Stat;
 use zoo_core::wire::watch_event::EventType;
 
-use super::connection::{Connection, Op, Slot};
+use super::connection::{Connection, Slot};
+use super::op::Op;
 use super::record::Recorder;
 use super::requests::{Layout, read, set};
 use super::template::Template;

@@ -20,7 +20,8 @@ use std::time::{Duration, Instant};
 use zoo_runtime::client::frames::first_frame;
 use zoo_runtime::rt::poller::{Poller, Ready, connect};
 
-use super::connection::{Connection, Op, Slot, State};
+use super::connection::{Connection, Slot, State};
+use super::op::Op;
 use super::record::Recorder;
 use super::socket::{Access, Socket};
 
