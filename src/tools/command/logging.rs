@@ -32,7 +32,8 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
-    let filter = parse_filter(&args.log_level)?;
+    // glommio warns about each executor that cannot lock its buffers, which nothing uses.
+    let filter = parse_filter(&args.log_level)?.with_target("glommio::sys::uring", LevelFilter::OFF);
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;

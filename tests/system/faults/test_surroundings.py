@@ -35,7 +35,8 @@ def public_binary(temp_folder):
 
 
 @pytest.mark.system  # a user's own hard limits may be lower
-def test_ordinary_user(start_server, temp_folder, public_binary):
+@pytest.mark.parametrize("shards", [None, pytest.param(62, marks=pytest.mark.quiet)])  # these use up the user's locked memory
+def test_ordinary_user(start_server, temp_folder, public_binary, shards):
     """As user nobody with 8 MiB of locked memory and 1,024 files, it serves and raises its soft file limit."""
     launch = limit("MEMLOCK", 8 * MIB) + limit("NOFILE", 1024, 4096)
     inner = f"{temp_folder}/server"
@@ -44,7 +45,7 @@ def test_ordinary_user(start_server, temp_folder, public_binary):
         launch += ["--user", str(NOBODY)]
         for path in (inner, f"{inner}/data"):
             os.chown(path, NOBODY, NOBODY)
-    server = start_server(NO_DISK_WARNINGS, launch=launch, binary=public_binary, folder=inner)
+    server = start_server(NO_DISK_WARNINGS | {"zoo.shards": shards}, launch=launch, binary=public_binary, folder=inner)
     assert limit_of(server, "Max open files") == (4096, 4096)
     assert limit_of(server, "Max locked memory") == (8 * MIB, 8 * MIB)
     if os.geteuid() == 0:
