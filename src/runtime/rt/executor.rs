@@ -48,6 +48,8 @@ const PREEMPT_NEVER: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 const RING_DEPTH: usize = 16;
 /// The size of glommio's I/O buffers, which nothing uses. This is the minimum. glommio locks three times as much.
 const IO_MEMORY: usize = 64 * 1024;
+/// With this log target, glommio warns about each executor that cannot lock its I/O buffers. That does no harm.
+pub const NOISY_LOG_TARGET: &str = "glommio::sys::uring";
 
 /// Options of an executor. The defaults suit all uses.
 #[derive(Clone, Debug)]

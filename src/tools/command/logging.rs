@@ -17,7 +17,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use zoo_runtime::admin::iso_time;
-use zoo_runtime::rt::clock;
+use zoo_runtime::rt::{clock, executor};
 
 use super::log_args::{LogArgs, LogFormat};
 use super::log_limit::LogLimit;
@@ -32,8 +32,7 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
-    // glommio warns about each executor that cannot lock its buffers, which nothing uses.
-    let filter = parse_filter(&args.log_level)?.with_target("glommio::sys::uring", LevelFilter::OFF);
+    let filter = parse_filter(&args.log_level)?.with_target(executor::NOISY_LOG_TARGET, LevelFilter::OFF);
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;

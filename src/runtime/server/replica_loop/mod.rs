@@ -1,7 +1,7 @@
 //! The event loop of the [`Replica`]: it passes incoming messages to the replica and performs the resulting actions. It
 //! is the replica's only source of time.
 
-mod bystanders;
+mod idle_shards;
 mod output;
 mod queries;
 
@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use self::bystanders::Bystanders;
+use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
@@ -180,7 +180,7 @@ impl EventLoop {
         let started = clock::now();
         let output = Output {
             queries: Queries::new(wiring.shards.len()),
-            bystanders: Bystanders::new(wiring.shards.len()),
+            idle_shards: IdleShards::new(wiring.shards.len()),
             shards: wiring.shards,
             log: wiring.log,
             stopwatch: Stopwatch::new(&wiring.recovery, replica.published_version().zxid(), started),

@@ -12,7 +12,7 @@ use zoo_core::storage::core::Command;
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
 
-use super::bystanders::Bystanders;
+use super::idle_shards::IdleShards;
 use super::queries::Queries;
 use crate::monitor::meters::{Meters, Stopwatch};
 use crate::monitor::query::{Query, QueryResult, ShardPart};
@@ -30,7 +30,7 @@ use crate::server::shard::{SharedState, ToShardInbox};
 /// exited, and that exit already stops the server.
 pub(super) struct Output {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
-    pub(super) bystanders: Bystanders,
+    pub(super) idle_shards: IdleShards,
     pub(super) log: Sender<LogCommand>,
     pub(super) queries: Queries,
     pub(super) stopwatch: Stopwatch,
@@ -85,7 +85,7 @@ impl Output {
                     self.stopwatch.on_command(&command);
                     match &command {
                         Command::Append(batch) => {
-                            self.bystanders.note_logged(batch.records_len());
+                            self.idle_shards.note_logged(batch.records_len());
                             self.measure(|meters| meters.appended(batch));
                         }
                         Command::Truncate { .. } | Command::Install { .. } => self.measure(Meters::log_replaced),
@@ -98,7 +98,7 @@ impl Output {
                     self.prepare_for_shard(shard, &mut message);
                     if matches!(&message, ToShard::Published(published) if !published.answers(shard)) {
                         let _ = self.shards[shard].send_without_waking(ToShardInbox::Replica(message)).await;
-                        self.bystanders.add(shard);
+                        self.idle_shards.add(shard);
                     } else {
                         let _ = self.shards[shard].send(ToShardInbox::Replica(message)).await;
                     }
@@ -115,7 +115,7 @@ impl Output {
             let _ = self.shards[shard].send(message).await;
         }
         // No client waits for a response from these shards, so wake them last.
-        self.bystanders.take_due(&self.shared.needs_every_batch).for_each(|shard| self.shards[shard].wake());
+        self.idle_shards.take_due(&self.shared.needs_every_batch).for_each(|shard| self.shards[shard].wake());
     }
 
     /// Does the work that is needed before a message is sent to a shard. For a new version of the tree, it announces

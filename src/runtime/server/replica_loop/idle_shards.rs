@@ -8,14 +8,14 @@ const WAITING_BYTES_MAX: usize = 1 << 20;
 /// A batch counts as this many bytes more, so that a shard's inbox stays mostly empty.
 const BATCH_BYTES: usize = 4 << 10;
 
-pub(super) struct Bystanders {
+pub(super) struct IdleShards {
     /// The shards that got such a batch in this turn.
     new: Vec<usize>,
     /// For each shard, an upper bound of the bytes that wait for it.
     waiting: Vec<usize>,
 }
 
-impl Bystanders {
+impl IdleShards {
     pub(super) fn new(shards: usize) -> Self {
         // With different starts, no write has to wait until all shards are woken.
         Self { new: Vec::new(), waiting: (0..shards).map(|shard| shard * (WAITING_BYTES_MAX / shards)).collect() }
@@ -49,11 +49,11 @@ mod tests {
     fn an_idle_shard_is_woken_only_when_much_waits() {
         let needs = [false, false, true].map(AtomicBool::new);
         for (bytes, expected) in [(0, [4, 4, 1024]), (WAITING_BYTES_MAX, [1024; 3])] {
-            let (mut bystanders, mut woken) = (Bystanders::new(3), [0; 3]);
+            let (mut idle_shards, mut woken) = (IdleShards::new(3), [0; 3]);
             for _ in 0..1024 {
-                bystanders.note_logged(bytes);
-                (0..3).for_each(|shard| bystanders.add(shard));
-                bystanders.take_due(&needs).for_each(|shard| woken[shard] += 1);
+                idle_shards.note_logged(bytes);
+                (0..3).for_each(|shard| idle_shards.add(shard));
+                idle_shards.take_due(&needs).for_each(|shard| woken[shard] += 1);
             }
             assert_eq!(woken, expected);
         }
