@@ -1,4 +1,4 @@
-//! The options of all commands that connect to a server: TLS, passwords, JAAS files and Kerberos.
+//! The options of all commands that connect to a server: its address, TLS, passwords, JAAS files and Kerberos.
 
 use std::path::PathBuf;
 
@@ -14,6 +14,27 @@ use super::setting::parse_setting;
 use crate::config::{ClientSettings, ConfigError, OwnPort, TlsBuilder};
 
 const AUTH_USAGE: &str = "--auth: use digest:USER:PASSWORD, sasl:USER:PASSWORD, x509 or ip";
+
+/// The servers that a command connects to.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct ServerArgs {
+    /// The servers, as in an application's connect string (default: the variable ZOO_CONNECT, or else 127.0.0.1:2181).
+    #[arg(long, value_name = "HOST[:PORT],...")]
+    pub(crate) server: Option<String>,
+}
+
+impl ServerArgs {
+    /// The connect string that the option or the variable gives.
+    pub(crate) fn named(&self) -> Option<String> {
+        let variable = || std::env::var_os("ZOO_CONNECT").filter(|own| !own.is_empty());
+        self.server.clone().or_else(|| Some(variable()?.to_string_lossy().into_owned()))
+    }
+
+    /// The connect string to use. It may end with a chroot.
+    pub(crate) fn connect_string(&self) -> String {
+        self.named().unwrap_or_else(|| "127.0.0.1:2181".to_owned())
+    }
+}
 
 /// How to reach a secured server. The properties have the same names as in zkCli.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
