@@ -18,7 +18,7 @@ use zoo_core::storage::log::BatchBuilder;
 use zoo_core::storage::recovery;
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::txn::TxnRecord;
-use zoo_runtime::rt::ring::{self, Ring};
+use zoo_runtime::rt::disk::{self, Ring};
 
 /// The number of records in one group commit.
 const BATCH: usize = 5_000;
@@ -42,7 +42,7 @@ fn settle(core: &mut LogCore, disk: &mut Ring, is_done: impl Fn(&Report) -> bool
 /// Fills a folder with `znodes` znodes. If `snapshot` is set, they are stored in a snapshot, and the log has no records
 /// after that snapshot. Otherwise they are stored in the log.
 fn fill(folder: &Path, znodes: usize, snapshot: bool) {
-    let mut disk = Ring::open(folder, &ring::Options::default()).expect("the folder opens");
+    let mut disk = Ring::open(folder, &disk::Options::default()).expect("the folder opens");
     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder");
     let mut core = LogCore::open(&mut disk, Options::default(), &recovered.log, 1).expect("the log begins");
     let mut tree = Tree::new(tree::Options::default());
@@ -99,7 +99,7 @@ fn main() {
                 if !std::mem::replace(&mut is_filled, true) {
                     fill(&folder, znodes, snapshot);
                 }
-                let mut disk = Ring::open(&folder, &ring::Options::default()).expect("the folder opens");
+                let mut disk = Ring::open(&folder, &disk::Options::default()).expect("the folder opens");
                 bencher.iter(|| {
                     let recovered = recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {});
                     let recovered = recovered.expect("an intact folder");

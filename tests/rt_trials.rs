@@ -625,7 +625,7 @@ fn churn_leaks_neither_descriptors_nor_memory() {
 #[test]
 fn a_full_disk_is_reported_and_space_is_found_again() {
     use zoo_core::storage::disk::{BlockBuf, Completion, Disk, DiskError, FileId, Operation};
-    use zoo_runtime::rt::ring::{self, Ring};
+    use zoo_runtime::rt::disk::{self, Ring};
 
     const CHILD: &str = "ZOO_TRIAL_FULL_CHILD";
     const PIECE: usize = 64 * 1024;
@@ -658,7 +658,7 @@ fn a_full_disk_is_reported_and_space_is_found_again() {
         done.remove(0).result
     }
 
-    let mut disk = Ring::open(folder.as_ref(), &ring::Options::default()).expect("opens");
+    let mut disk = Ring::open(folder.as_ref(), &disk::Options::default()).expect("opens");
     let spare = disk.create("spare", 1 << 20).expect("space for a spare file");
     disk.close(spare);
     let file = disk.create("log", 0).expect("created");

@@ -21,7 +21,7 @@ use zoo_core::storage::log::{Batch, BatchBuilder};
 use zoo_core::storage::recovery;
 use zoo_core::storage::snapshot::{SnapshotInfo, SnapshotSource};
 use zoo_runtime::rt::clock;
-use zoo_runtime::rt::ring::{self, Durability, Ring};
+use zoo_runtime::rt::disk::{self, Durability, Ring};
 
 /// The log id used by the benchmarks.
 const LOG_ID: u64 = 0x0be7_c410;
@@ -47,7 +47,7 @@ impl Log {
     /// Creates a log in an empty or new folder.
     pub(crate) fn begin(folder: &Path, durability: Option<Durability>, options: Options) -> Self {
         fs::create_dir_all(folder).expect("the bench's folder can be made");
-        let how = ring::Options { durability, ..ring::Options::default() };
+        let how = disk::Options { durability, ..disk::Options::default() };
         let mut disk = Ring::open(folder, &how).expect("the bench's folder can be written to");
         assert!(disk.is_direct(), "{} refuses O_DIRECT: choose a folder on a real file system", folder.display());
         let recovered =

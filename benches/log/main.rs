@@ -17,9 +17,9 @@ use clap::{Parser, Subcommand, ValueEnum};
 use criterion::{BenchmarkId, Criterion, Throughput};
 use zoo_core::storage::core::Options;
 use zoo_core::storage::log::segment_name;
+use zoo_runtime::rt::disk::Durability;
 use zoo_runtime::rt::interrupts::core_of_disk;
 use zoo_runtime::rt::limits::spawn_thread;
-use zoo_runtime::rt::ring::Durability;
 
 use drive::{Log, Measured, Plan, WARM_UP_FRAMES, measure};
 

@@ -6,14 +6,14 @@
 //!
 //! | folder or file | purpose |
 //! |---|---|
-//! | `connection/` | the state of one connection, its buffers and its life cycle |
+//! | `connection/` | the state of one connection, its buffers, their memory and its life cycle |
 //! | `requests/` | admits and executes requests |
 //! | `commits/` | turns committed batches into watch events and responses |
-//! | `schedule` | resumes waiting connections, and runs deferred work within one budget |
+//! | `wait`, `schedule` | why a connection waits; resumes it, and runs deferred work within one budget |
 //! | `keeper` | ClickHouse's feature flags and framing |
 //! | `lease` | silences the shard while the server has no lease |
 //! | `clients/` | a fair share for each client, and the limits that an operator sets |
-//! | `limits/` | limits on memory and load |
+//! | `limits/` | the limits on load that `clients/` and `connection/` apply |
 //! | `stats/` | counters and latencies |
 //!
 //! After it has passed events to the shard, the host must:
@@ -39,6 +39,7 @@ mod shared;
 mod stats;
 #[cfg(test)]
 mod tests;
+mod wait;
 
 use std::mem;
 use std::rc::Rc;
@@ -51,12 +52,14 @@ use crate::tree::Version;
 use crate::watch::WatchTable;
 
 use clients::Clients;
-pub use clients::{ClientName, InvalidName, LIMITS_MAX, Limit, Limits, TooManyLimits, WRITE_BYTES_MIN};
+pub use clients::WRITE_BYTES_MIN;
+use connection::memory::MemoryUsage;
 pub use connection::{Connection, Slots};
 pub use host::{Clock, Interest, Login, Sent, Socket};
 use lease::LeaseCopy;
 pub use limits::connection_throttle;
-use limits::memory::MemoryUsage;
+pub use limits::name::{ClientName, InvalidName};
+pub use limits::rate::{LIMITS_MAX, Limit, Limits, TooManyLimits};
 pub use options::{FRAME_BYTES_MAX, Options};
 use requests::LongReads;
 pub use schedule::PACE_PERIOD;

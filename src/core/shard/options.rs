@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::clients::{Limit, WRITE_BYTES_MIN};
+use super::clients::WRITE_BYTES_MIN;
 use super::limits::connection_throttle::ConnectionThrottle;
+use super::limits::rate::Limit;
 use crate::pipeline;
 
 /// Apache's default for `jute.maxbuffer`.

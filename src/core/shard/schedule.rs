@@ -12,7 +12,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::connection::{Resource, Wait};
+use super::wait::{Resource, Wait};
 use super::{Interest, Shard};
 use crate::replica::message::ConnectionId;
 

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
-use super::clients::{Limits, Totals};
+use super::limits::rate::Limits;
+use super::limits::share::Totals;
 use crate::ids::Zxid;
 use crate::replica::reserve;
 use crate::time::Instant;

@@ -3,11 +3,11 @@
 //! Every format keeps the place of its magic, of its version, and of the CRC that covers both. So an intact header with a
 //! higher version is no corruption. The contributing guide makes that a rule for new formats.
 
-use super::apache::origin;
 use super::blocking::read_range;
 use super::disk::{BLOCK_LEN, Disk};
 use super::epochs;
 use super::error::StorageError;
+use super::import_header;
 use super::log::{format as log, marker};
 use super::snapshot::format as snapshot;
 
@@ -20,7 +20,7 @@ pub fn refuse(disk: &mut dyn Disk) -> Result<(), StorageError> {
         let name = entry.name.as_str();
         let (blocks, is_later): (usize, fn(&[u8; BLOCK_LEN]) -> bool) = match name {
             marker::MARKER_NAME => (2, marker::is_later),
-            origin::NAME => (1, origin::is_later),
+            import_header::NAME => (1, import_header::is_later),
             _ if epochs::COPY_NAMES.contains(&name) => (1, epochs::is_later),
             _ if log::segment_sequence(name).is_some() => (1, log::is_later),
             _ if snapshot::snapshot_zxid(name).or_else(|| snapshot::installed_zxid(name)).is_some() => {

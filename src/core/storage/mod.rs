@@ -37,6 +37,7 @@ pub mod durable_tree;
 pub mod epochs;
 pub mod error;
 pub mod image;
+mod import_header;
 pub mod intent;
 pub mod later;
 pub mod log;

@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use super::apache::origin::{Decision, FolderSummary, OwnEnd};
+use super::apache::import_record::{Decision, FolderSummary, OwnEnd};
 use super::damaged::{PENDING_NAME, is_damaged};
 use super::epochs::{Epochs, is_epoch_file};
 use super::intent::{Intent, Stage};

@@ -1,4 +1,4 @@
-//! Compares this server's data with Apache's folder `version-2`; `storage::apache::origin` has the rules. No backup that
+//! Compares this server's data with Apache's folder `version-2`; `storage::apache::import_record` has the rules. No backup that
 //! an operator puts into that folder is ignored in silence.
 
 use std::fs;
@@ -7,7 +7,7 @@ use std::path::Path;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::folder::{self, ReadError};
-use zoo_core::storage::apache::origin::{self, Decision, FolderSummary, OwnEnd};
+use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, OwnEnd};
 use zoo_core::storage::apache::with_file;
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::snapshot::snapshot_zxid;
@@ -33,7 +33,7 @@ impl Locked<'_> {
         let Some(apache) = dir.apache_summary()? else { return Ok(None) };
         let (survey, is_outdated) = (dir.survey()?, dir.layout.beside(USED).exists());
         let disk = &mut *self.open_folder()?.disk;
-        let origin = origin::read(disk)?;
+        let origin = import_record::read(disk)?;
         if origin.is_none() && dir.has_lost_data_dir() {
             return Ok(None);
         }
@@ -46,16 +46,17 @@ impl Locked<'_> {
         let own =
             (found.snapshot.is_some() || zxid > Zxid::ZERO).then_some(OwnEnd { zxid, epochs: found.epochs, time_ms });
         let is_member = dir.recovery.is_member;
-        let has_backup = own.as_ref().is_some_and(|own| origin::has_backup(&apache, origin.as_ref(), own, is_outdated));
+        let has_backup =
+            own.as_ref().is_some_and(|own| import_record::has_backup(&apache, origin.as_ref(), own, is_outdated));
         // An import that was cut short and then interrupted has left data that differs from Apache's.
         let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
-        let decision = match origin::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
+        let decision = match import_record::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
             decision if is_interrupted && (has_backup || decision == Decision::Unknown) => Decision::Apache,
             Decision::Own | Decision::OwnInDoubt if has_backup => Decision::Backup,
             decision => decision,
         };
         if let (Some(own), Decision::Own | Decision::OwnInDoubt, false) = (&own, decision, is_noted) {
-            origin::keep_own(disk, apache, own, is_member, decision == Decision::OwnInDoubt)?;
+            import_record::keep_own(disk, apache, own, is_member, decision == Decision::OwnInDoubt)?;
         }
         Ok(Some(Comparison { decision, apache, own, is_outdated, lone_file: dir.lone_file(&apache) }))
     }
@@ -160,7 +161,7 @@ impl DataDir {
     fn warn_if_copied_again(&self) {
         // tar and rsync keep the time of the last change, but not that of the creation.
         let modified = |path: &Path| fs::metadata(path).ok().and_then(|it| it.modified().ok().max(it.created().ok()));
-        let Some(noted) = modified(&self.layout.snapshots.join(origin::NAME)) else { return };
+        let Some(noted) = modified(&self.layout.snapshots.join(import_record::NAME)) else { return };
         let entries = fs::read_dir(self.layout.beside(APACHE_FOLDER)).into_iter().flatten().flatten();
         let mut snapshots = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("snapshot."));
         if let Some(newer) = snapshots.find(|entry| modified(&entry.path()) > Some(noted)) {

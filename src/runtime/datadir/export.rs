@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::export::{Exported, Imported, Target, export};
-use zoo_core::storage::apache::origin::{self, Origin};
+use zoo_core::storage::apache::import_record::{self, Origin};
 
 use super::error::{Error, cannot_be};
 use super::layout::{APACHE_FOLDER, FOLDER, USED, free_name, restrict_like};
@@ -36,7 +36,7 @@ impl DataDir {
             .and_then(|it| put_in_place(&files.folders, it.zxid).map(|()| it).map_err(cannot_be("replaced", &place)));
         let exported = placed.inspect_err(|_| files.remove())?;
         if let Some(apache) = self.apache_summary()? {
-            origin::save(disk, &Origin { apache, own: exported.zxid })?;
+            import_record::save(disk, &Origin { apache, own: exported.zxid })?;
         }
         // This marker says that Apache's folder is outdated. The export has just brought that folder up to date.
         record::remove_marker(&self.layout.beside(USED))?;

@@ -4,7 +4,7 @@
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::folder::{self, Damage, Found, ReadError};
 use zoo_core::storage::apache::import::{self, Import, epochs_of};
-use zoo_core::storage::apache::origin::{self, Decision, FolderSummary};
+use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::intent::{Intent, Promise, Stage};
 use zoo_core::storage::recovery;
@@ -96,7 +96,7 @@ impl DataDir {
                 let is_member = self.recovery.is_member;
                 let in_doubt = is_member && comparison.decision != Decision::Backup;
                 record::end(&self.layout)?;
-                origin::keep_own(&mut *locked.open_folder()?.disk, comparison.apache, own, is_member, in_doubt)?;
+                import_record::keep_own(&mut *locked.open_folder()?.disk, comparison.apache, own, is_member, in_doubt)?;
                 Imported::Own
             }
             (Some(Preferred::Apache), _) if !(is_own && is_restored) => Imported::Apache,

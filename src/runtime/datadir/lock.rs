@@ -15,10 +15,10 @@ use zoo_core::storage::{core, later, recovery, salvage};
 use super::error::{Error, cannot_be};
 use super::layout::{FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
 use super::record;
+use crate::rt::disk::{self, FolderLock, LOCK_FILE, Ring};
 use crate::rt::faulty::{Fault, FaultyDisk};
 use crate::rt::inbox::Doorbell;
 use crate::rt::read_only::ReadOnlyFolder;
-use crate::rt::ring::{self, FolderLock, LOCK_FILE, Ring};
 use crate::rt::tmpfs::Tmpfs;
 use crate::rt::{files, owner};
 
@@ -49,7 +49,7 @@ pub struct DataDir {
     /// The limits that the server sets for its clients.
     pub limits: Limits,
     pub(crate) rules: Rules,
-    pub(crate) ring: ring::Options,
+    pub(crate) ring: disk::Options,
     pub(crate) fault: Option<Fault>,
     /// The options for recovery, at startup and after a truncation.
     pub(crate) recovery: recovery::Options,
@@ -155,7 +155,7 @@ impl Locked<'_> {
     fn lock_folders(&mut self) -> Result<(), Error> {
         let Layout { snapshots, log } = &self.dir.layout;
         self.lock_folder(log)?;
-        if ring::is_same(log, snapshots) { Ok(()) } else { self.lock_folder(snapshots) }
+        if disk::is_same(log, snapshots) { Ok(()) } else { self.lock_folder(snapshots) }
     }
 
     fn lock_folder(&mut self, folder: &Path) -> Result<(), Error> {
@@ -175,7 +175,7 @@ impl Locked<'_> {
     pub(super) fn open_folder(&self) -> Result<Folder, Error> {
         let DataDir { layout, ring, fault, .. } = self.dir;
         let (snapshot_folder, locks) = (Some(layout.snapshots.clone()), self.locks.clone());
-        let ring = Ring::open(&layout.log, &ring::Options { snapshot_folder, locks, ..ring.clone() })?;
+        let ring = Ring::open(&layout.log, &disk::Options { snapshot_folder, locks, ..ring.clone() })?;
         let (is_direct, doorbell) = (ring.is_direct(), ring.doorbell());
         let disk: Box<dyn Disk> = match fault {
             Some(fault) => Box::new(FaultyDisk::new(ring, *fault)),

@@ -13,7 +13,7 @@ use std::io::{self, Read, Seek};
 
 use zoo_core::ids::Zxid;
 use zoo_core::replica::could_hold;
-use zoo_core::storage::apache::origin::{self, Origin};
+use zoo_core::storage::apache::import_record::{self, Origin};
 use zoo_core::storage::apache::with_file;
 use zoo_core::storage::intent::{Intent, Stage};
 use zoo_core::storage::timeline::{self, FileSummary, Fingerprint, Plan, State};
@@ -134,7 +134,7 @@ impl Locked<'_> {
         if stage == Stage::Copied(plan)
             && let Some(apache) = self.dir.apache_summary()?
         {
-            origin::save(&mut *self.open_folder()?.disk, &Origin { apache, own: origin::OTHER_STATE })?;
+            import_record::save(&mut *self.open_folder()?.disk, &Origin { apache, own: import_record::OTHER_STATE })?;
             self.dir.mark_used();
         }
         record::save(layout, Intent::Restore(Stage::Done { source: plan.origin.0, first }), None)?;

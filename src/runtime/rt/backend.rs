@@ -98,7 +98,7 @@ impl Choice {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::rt::{executor, ring, seccomp};
+    use crate::rt::{disk, executor, seccomp};
     use crate::skip::skip;
 
     fn refuse(call: libc::c_long) {
@@ -143,7 +143,7 @@ mod tests {
                 let folder = tempfile::tempdir().expect("a folder");
                 let errors = |backend| {
                     let io = Choice::Only(backend);
-                    let ring = ring::Ring::open(folder.path(), &ring::Options { io, ..ring::Options::default() });
+                    let ring = disk::Ring::open(folder.path(), &disk::Options { io, ..disk::Options::default() });
                     let options = executor::Options { io, ..executor::Options::default() };
                     let executor = executor::spawn("refused", None, options, || async {});
                     let executor = executor.map(|executor| executor.join().expect("no panic"));

@@ -235,7 +235,7 @@ mod tests {
     use zoo_core::storage::disk::BlockBuf;
 
     use super::*;
-    use crate::rt::ring::{Options, Ring};
+    use crate::rt::disk::{Options, Ring};
 
     #[test]
     fn faults_are_read_from_text() {

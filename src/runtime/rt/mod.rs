@@ -17,7 +17,7 @@
 //! | [`resolver`] | host name resolution on helper threads |
 //! | [`workers`] | blocking or expensive calls on helper threads |
 //! | [`kerberos`], `gssapi` | the SASL mechanism GSSAPI; MIT Kerberos, loaded at run time |
-//! | [`ring`] | the data folder with O_DIRECT, for the log thread |
+//! | [`disk`] | the data folder with O_DIRECT, for the log thread |
 //! | [`read_only`] | read-only access to the data folder, for other threads and processes |
 //! | [`live_folder`] | a running server's data folder as of one moment, for commands that inspect it |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
@@ -41,6 +41,7 @@ pub mod backend;
 mod bell;
 pub mod cgroup;
 pub mod clock;
+pub mod disk;
 pub mod exchange;
 pub mod executor;
 pub mod faulty;
@@ -62,7 +63,6 @@ pub mod process_group;
 mod reactor;
 pub mod read_only;
 pub mod resolver;
-pub mod ring;
 mod run_queue;
 pub mod scratch;
 mod seccomp;

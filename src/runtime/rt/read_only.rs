@@ -10,7 +10,7 @@ use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
 };
 
-use super::ring::file_stat;
+use super::disk::file_stat;
 
 /// The most bytes that one uncached read asks for. A write of the log may have to wait for that read.
 const UNCACHED_READ_LEN: usize = 256 << 10;

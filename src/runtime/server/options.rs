@@ -23,7 +23,7 @@ use crate::datadir::{DataDir, Layout, Rules};
 pub use crate::monitor::ServerInfo;
 use crate::rt::backend::Choice;
 use crate::rt::memory::Memory;
-use crate::rt::{clock, process, ring};
+use crate::rt::{clock, disk, process};
 use crate::tls;
 
 /// Options of a complete server.
@@ -165,7 +165,7 @@ impl Options {
                 session_timeout_max_ms: self.pipeline.session_timeout_max_ms,
             },
             rules: self.rules,
-            ring: ring::Options { io: self.io, ..ring::Options::default() },
+            ring: disk::Options { io: self.io, ..disk::Options::default() },
             fault: self.fault,
             recovery: recovery::Options {
                 tree: self.tree,

@@ -8,6 +8,7 @@ use zoo_core::ids::Zxid;
 
 use super::backup::BackupCommand;
 use super::certs::CertsArgs;
+use super::configure::ConfigArgs;
 use super::limit::LimitArgs;
 use super::purge::PurgeArgs;
 use super::sessions::SessionArgs;
@@ -16,7 +17,7 @@ use crate::bench::BenchArgs;
 use crate::command::connect::ConnectArgs;
 use crate::command::log_args::LogArgs;
 use crate::command::setting::parse_setting;
-use crate::command::units::parse_duration;
+use crate::command::units::{parse_duration, parse_zxid};
 use crate::shell::ShellArgs;
 
 const AFTER_HELP: &str = "\
@@ -281,14 +282,6 @@ pub(super) struct SnapshotDumpArgs {
     pub(super) data: bool,
 }
 
-pub(super) fn parse_zxid(text: &str) -> Result<Zxid, String> {
-    let number = match text.strip_prefix("0x") {
-        Some(hex) => i64::from_str_radix(hex, 16),
-        None => text.parse(),
-    };
-    number.map(Zxid).map_err(|_| "write it as 0x1f, or as a decimal number".to_owned())
-}
-
 /// Options of `run`.
 #[derive(Args, Clone, Debug, Default)]
 #[command(
@@ -435,18 +428,6 @@ pub(super) struct DiscardArgs {
     pub(super) config: ConfigArgs,
 }
 
-/// The arguments that select the server's configuration for `import`, `export` and `discard`.
-#[derive(Args, Clone, Debug)]
-pub(super) struct ConfigArgs {
-    /// The server's zoo.cfg.
-    #[arg(value_name = "ZOO_CFG")]
-    pub(super) file: PathBuf,
-
-    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value.
-    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
-    pub(super) settings: Vec<(String, String)>,
-}
-
 /// The arguments of `zoo-server repair`.
 #[derive(Args, Clone, Debug)]
 #[command(after_long_help = REPAIR_HELP)]
@@ -548,12 +529,5 @@ mod tests {
         assert_eq!(args.settings, [own("zookeeper.snapCount", "5"), own("a", "b=c"), own("x", "")]);
         assert_eq!(args.words, ["zoo.cfg"]);
         assert!(Cli::try_parse_from(["zoo-server", "run", "-D", "novalue"]).is_err());
-    }
-
-    #[test]
-    fn zxids() {
-        assert_eq!(parse_zxid("0x1f"), Ok(Zxid(31)));
-        assert_eq!(parse_zxid("31"), Ok(Zxid(31)));
-        assert!(parse_zxid("1f").is_err());
     }
 }

@@ -1,10 +1,35 @@
 //! Builds the server's configuration and options from the command line, the environment and the machine.
 
+use std::path::PathBuf;
+
+use clap::Args;
 use zoo_runtime::rt::owner;
 use zoo_runtime::server::options::Options;
 
+use super::failure::Failure;
 use super::{fault, machine};
+use crate::command::setting::parse_setting;
 use crate::config::{self, Config, ConfigError, Source, Variables};
+
+/// The arguments that select the server's configuration for `import`, `export` and `discard`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ConfigArgs {
+    /// The server's zoo.cfg.
+    #[arg(value_name = "ZOO_CFG")]
+    pub(super) file: PathBuf,
+
+    /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value.
+    #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
+    pub(super) settings: Vec<(String, String)>,
+}
+
+pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
+    let config = load(&Source::File(args.file.clone()), &args.settings)?;
+    // Warn about unknown keys: if `dataLogDir` is misspelled, the command looks for the log in the wrong folder.
+    log_notices(&config);
+    let options = server_options(&config);
+    Ok((config, options))
+}
 
 /// The variables of the environment that are valid UTF-8.
 pub(super) fn environment() -> Variables {

@@ -4,14 +4,15 @@ use std::process::ExitCode;
 
 use zoo_core::ids::Epoch;
 use zoo_runtime::datadir::{APACHE_FOLDER, DataDir, Error, FOLDER, Locked};
+use zoo_runtime::rt::disk::OpenError;
 use zoo_runtime::rt::listener::{BindError, HeldPort};
-use zoo_runtime::rt::ring::OpenError;
 use zoo_runtime::server::options::Options;
 
 use super::advice::data_failed;
 use super::args::DiscardArgs;
+use super::configure::configured;
 use super::failure::Failure;
-use super::takeover::{configured, ended};
+use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA};
 use crate::command::logging::print_text;
 use crate::config::Config;

@@ -10,13 +10,14 @@ use zoo_core::storage::archive::{self, ArchiveError, Store, Timeline};
 use zoo_core::storage::salvage::{Filled, LogCopy, RepairError, Repaired, Source};
 use zoo_core::storage::{StorageError, later};
 use zoo_runtime::datadir::Error;
+use zoo_runtime::rt::disk::OpenError;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
-use zoo_runtime::rt::ring::OpenError;
 
 use super::args::RepairArgs;
+use super::configure::configured;
 use super::failure::Failure;
 use super::summary::folders;
-use super::takeover::{configured, ended};
+use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
 use crate::command::logging::print_text;
 use crate::config::{self, Config, FOLDER};

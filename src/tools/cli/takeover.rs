@@ -7,19 +7,12 @@ use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, Imported};
 use zoo_runtime::server::options::Options;
 
 use super::advice::data_failed;
-use super::args::{ConfigArgs, ExportArgs, ImportArgs, Preferred};
+use super::args::{ExportArgs, ImportArgs, Preferred};
+use super::configure::configured;
 use super::failure::Failure;
-use super::{EXIT_DATA, EXIT_FAILED, configure};
+use super::{EXIT_DATA, EXIT_FAILED};
 use crate::command::logging::print_text;
-use crate::config::{Config, Source};
-
-pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {
-    let config = configure::load(&Source::File(args.file.clone()), &args.settings)?;
-    // Warn about unknown keys: if `dataLogDir` is misspelled, the command looks for the log in the wrong folder.
-    configure::log_notices(&config);
-    let options = configure::server_options(&config);
-    Ok((config, options))
-}
+use crate::config::Config;
 
 pub(super) fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
     result.unwrap_or_else(|failure| {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use zoo_core::ids::Zxid;
+
 /// Parses `5s`, `500ms` or `1h30m`. A number without a unit means seconds.
 pub(crate) fn parse_duration(text: &str) -> Result<Duration, &'static str> {
     let duration = match text.parse() {
@@ -19,6 +21,15 @@ pub(crate) fn parse_rate(text: &str) -> Result<f64, &'static str> {
         .ok_or("expected a positive number of requests per second, such as 500, 5k or 1.5M")
 }
 
+/// Parses `0x1f` or `31`.
+pub(crate) fn parse_zxid(text: &str) -> Result<Zxid, String> {
+    let number = match text.strip_prefix("0x") {
+        Some(hex) => i64::from_str_radix(hex, 16),
+        None => text.parse(),
+    };
+    number.map(Zxid).map_err(|_| "write it as 0x1f, or as a decimal number".to_owned())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -31,6 +42,13 @@ mod tests {
         for text in ["", "s", "1.2.3s", "-1s", "-1", "inf", "127.0.0.1"] {
             assert!(parse_duration(text).is_err(), "{text}");
         }
+    }
+
+    #[test]
+    fn zxids() {
+        assert_eq!(parse_zxid("0x1f"), Ok(Zxid(31)));
+        assert_eq!(parse_zxid("31"), Ok(Zxid(31)));
+        assert!(parse_zxid("1f").is_err());
     }
 
     #[test]

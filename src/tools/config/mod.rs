@@ -54,6 +54,7 @@ mod spelling;
 mod storage;
 mod throttling;
 mod tls;
+mod tls_builder;
 mod tree;
 
 use std::path::PathBuf;
@@ -79,7 +80,7 @@ pub use quorum::QuorumConfig;
 pub use sasl::KRB5_CONFIG;
 pub use secret::without_secrets;
 pub use storage::Folders;
-pub use tls::builder::{TlsBuilder, TlsConfigError};
+pub use tls_builder::{TlsBuilder, TlsConfigError};
 
 /// The effective configuration, after defaults, unit conversions and corrections.
 #[derive(Clone, Debug)]

@@ -13,7 +13,7 @@ use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
 
 use super::budget::Budget;
-use super::commands::state::State as CommandState;
+use super::command_state::CommandState;
 use super::console::Console;
 use super::exporter::Exporter;
 use super::options::Options;

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 
-use super::console::health_for;
 use super::context::Context;
 use super::exchange::{JSON, Peer, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
+use super::tree_access::health_for;
 
 /// The states that a readiness request may list in `?allow=` to count them as ready. The operator has chosen the
 /// first two in the configuration. In the others, clients can still read, and may have to delete znodes.

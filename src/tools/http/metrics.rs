@@ -10,9 +10,9 @@ use zoo_runtime::admin::prometheus::{Format, Window};
 use zoo_runtime::monitor::Inspection;
 use zoo_runtime::server::inspector::Unavailable;
 
-use super::console::health_for;
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, WithHeader, method_not_allowed, unavailable, whole};
+use super::tree_access::health_for;
 
 /// Answers a Prometheus scrape. `POST` is allowed because Apache's metrics provider allows it.
 pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {

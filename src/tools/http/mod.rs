@@ -11,9 +11,10 @@
 //! | `connections` | limits the number of connections and closes idle ones |
 //! | `routes` | maps each path to its handler |
 //! | `access` | turns passwords and certificates into identities, by the rules of the client port |
+//! | `origin`, `tree_access`, `failure` | reject cross-site requests; decide who sees znodes; their errors |
 //! | `panics` | confines a panic to its request |
 //! | `health` | liveness and readiness probes |
-//! | `commands/` | Apache's admin commands |
+//! | `commands/`, `command_state/` | Apache's admin commands, and what they remember between requests |
 //! | `restorer` | the interface through which `restore` replaces the server's data |
 //! | `context` | the state that handlers share, including rate-limited access to the server's status |
 //! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
@@ -24,19 +25,23 @@
 mod accept;
 mod access;
 mod budget;
+mod command_state;
 mod commands;
 mod connections;
 pub mod console;
 mod context;
 mod exchange;
 mod exporter;
+mod failure;
 mod health;
 mod metrics;
 pub mod options;
+mod origin;
 mod panics;
 mod restorer;
 mod routes;
 mod runtime;
+mod tree_access;
 
 pub use panics::survives_panic;
 pub use restorer::Restorer;

@@ -1,5 +1,7 @@
 //! Options of the HTTP interfaces. `config` fills them from the operator's configuration.
 
+pub mod console;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -30,7 +32,7 @@ pub struct Options {
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.
-    pub console: super::console::Options,
+    pub console: console::Options,
     /// A connection that transfers nothing for this long is closed (`admin.idleTimeout`).
     pub idle_timeout: Duration,
     /// The admin commands.

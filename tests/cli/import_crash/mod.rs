@@ -13,7 +13,7 @@ use site::{Apache, Site, State, small_segments};
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::apache::folder;
 use zoo_core::storage::apache::import::{Import, epochs_of, install};
-use zoo_core::storage::apache::origin::{self, Decision, FolderSummary, OwnEnd};
+use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, OwnEnd};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::{StorageError, recovery};
@@ -93,7 +93,7 @@ fn torn_writes_leave_all_data_or_none() {
         let is_done = import(&mut disk, [1, 2]).is_ok();
         assert!(is_done || disk.is_cut(), "seed {seed}");
         let mut disk = disk.crash_image(seed);
-        let origin = origin::read(&mut disk).expect("readable");
+        let origin = import_record::read(&mut disk).expect("readable");
         let State { zxid, epochs: (accepted, current, in_doubt), .. } = State::of(&mut disk);
         if origin.is_none() && zxid == Zxid::ZERO {
             // The operator might now remove `version-2`. The member must then vote as an empty one.
@@ -103,8 +103,8 @@ fn torn_writes_leave_all_data_or_none() {
             let trust = if in_doubt { Trust::Recovering } else { Trust::Complete };
             let epochs = Epochs { accepted: Epoch(accepted), current: Epoch(current), trust, ..Epochs::default() };
             let own = OwnEnd { zxid, epochs, time_ms: None };
-            assert_eq!(origin::decide(&apache, None, Some(&own), true), Decision::Own, "seed {seed}");
-            origin::keep_own(&mut disk, apache, &own, true, false).expect("the next start finishes the import");
+            assert_eq!(import_record::decide(&apache, None, Some(&own), true), Decision::Own, "seed {seed}");
+            import_record::keep_own(&mut disk, apache, &own, true, false).expect("the next start finishes the import");
         }
         assert_eq!(State::of(&mut disk), state, "seed {seed}");
         if is_done {

@@ -11,9 +11,6 @@
 //! **A limit** is the operator's decision (see [`Limits`]). Each connection still gets a response every second, so that its client
 //! keeps it open.
 
-mod name;
-mod rate;
-mod share;
 mod window;
 
 use std::collections::BTreeMap;
@@ -22,14 +19,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-pub use name::{ClientName, InvalidName};
-use rate::Bucket;
-pub use rate::{LIMITS_MAX, Limit, Limits, TooManyLimits};
-use share::Share;
-pub(crate) use share::Totals;
 use window::Window;
 
 use super::Shared;
+use super::limits::name::ClientName;
+use super::limits::rate::{Bucket, Limits};
+use super::limits::share::Share;
 use crate::replica::message::ConnectionId;
 use crate::time::Instant;
 use crate::wire::acl::Id;

@@ -4,12 +4,14 @@ mod identities;
 mod input;
 mod life_cycle;
 mod liveness;
+pub(crate) mod memory;
 mod output;
 mod progress;
 mod queue;
 mod send;
+mod shedding;
 mod slots;
-mod wait;
+mod throttling;
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -17,17 +19,16 @@ use std::rc::Rc;
 
 pub(crate) use identities::{Identities, TooMany};
 use input::InputBuffer;
+use memory::{MemoryUsage, SMALL_BYTES};
 pub(crate) use output::{Block, Output, Place};
 use progress::Progress;
 pub(crate) use queue::Queued;
 use queue::RequestQueue;
 pub use slots::Slots;
-pub(crate) use wait::{Resource, Wait};
 
 use super::clients::{Client, Clients};
 use super::limits::back_pressure::BackPressure;
-use super::limits::memory::{MemoryUsage, SMALL_BYTES};
-use super::requests::EarlyPings;
+pub(crate) use super::wait::{Resource, Wait};
 use super::{ConnectionStats, Interest, Login, Socket};
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::read::Dialect;
@@ -35,6 +36,15 @@ use crate::replica::message::ConnectionId;
 use crate::time::{Instant, WallTime};
 use crate::wire::connect::Password;
 use crate::wire::translator::Translator;
+
+/// How far a connection's input was searched for pings.
+#[derive(Debug, Default)]
+pub(crate) struct EarlyPings {
+    /// The bytes at the end of the input that were not searched. A larger number means the whole input.
+    pub(crate) unsearched: usize,
+    /// This many pings at the front of the input have their response.
+    pub(crate) answered: usize,
+}
 
 /// The life cycle of a connection.
 #[derive(Debug)]

@@ -27,7 +27,7 @@ use crate::wire::watch_event::put_event_frame;
 use bytes::Bytes;
 
 use crate::shard::LENGTH_FIELD_LEN;
-use crate::shard::limits::memory::MemoryUsage;
+use crate::shard::connection::memory::MemoryUsage;
 
 /// The capacity that an empty output buffer may keep. `trim` frees a larger one.
 const OUT_KEEP_BYTES: usize = 4096;

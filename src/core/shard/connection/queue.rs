@@ -10,7 +10,7 @@ use std::rc::Rc;
 use smallvec::SmallVec;
 
 use crate::shard::clients::Weight;
-use crate::shard::limits::memory::MemoryUsage;
+use crate::shard::connection::memory::MemoryUsage;
 use crate::time::Instant;
 use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::op::OpCode;

@@ -11,7 +11,7 @@
 //! Once the unsent responses reach 16 MiB, the shard stops reading too, and new requests stay in the socket. The shard
 //! still notices that they arrive, and counts this as a heartbeat from the client.
 //!
-//! While [memory](super::memory) is tight, the first step begins at 16 KiB. While it is short, the shard does not read ahead.
+//! While [memory](crate::shard::connection::memory) is tight, the first step begins at 16 KiB. While it is short, the shard does not read ahead.
 
 /// A higher limit on unsent response bytes, which avoids a deadlock. It applies once a client has filled the buffer
 /// for its requests. Such a client probably sends all its requests before it reads a response. With the normal

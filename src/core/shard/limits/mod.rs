@@ -2,6 +2,6 @@
 
 pub(crate) mod back_pressure;
 pub mod connection_throttle;
-pub(crate) mod memory;
-mod shedding;
-mod throttling;
+pub(crate) mod name;
+pub(crate) mod rate;
+pub(crate) mod share;

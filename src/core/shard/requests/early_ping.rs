@@ -9,15 +9,6 @@ use crate::wire::header::{RequestHeader, Xid};
 use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 
-/// How far a connection's input was searched for pings.
-#[derive(Debug, Default)]
-pub(crate) struct EarlyPings {
-    /// The bytes at the end of the input that were not searched. A larger number means the whole input.
-    pub(super) unsearched: usize,
-    /// This many pings at the front of the input have their response.
-    pub(super) answered: usize,
-}
-
 impl Shard {
     /// Answers the next such ping, if there is one. Each byte is searched only once.
     pub(crate) fn answer_early_ping(&mut self, slot: u32) {

@@ -14,8 +14,6 @@ use std::mem;
 pub(crate) use long_read::LongReads;
 use prefetch::prefetch;
 
-pub(crate) use early_ping::EarlyPings;
-
 use super::connection::{Identities, Phase, Resource, Wait};
 use super::{LENGTH_FIELD_LEN, Options, Shard};
 use crate::ids::SessionId;

@@ -9,7 +9,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::random::Random;
-use crate::shard::clients::{Client, ClientName};
+use crate::shard::clients::Client;
+use crate::shard::limits::name::ClientName;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 use crate::wire::path;

@@ -5,7 +5,7 @@
 //! After a power failure before that point, the folder has no data, and the next start repeats the import.
 
 use super::folder::Found;
-use super::origin::{self, FolderSummary, Origin};
+use super::import_record::{self, FolderSummary, Origin};
 use crate::ids::{Epoch, Zxid};
 use crate::storage::UnrepairedLog;
 use crate::storage::core::{Command, FileEvent, LogCore, Options, Report};
@@ -68,7 +68,7 @@ pub fn install(
     if let Some(Epochs { current, .. }) = epochs {
         epochs::save(disk, EpochChange { current: Some(current), ..EpochChange::default() })?;
     }
-    origin::save(disk, &Origin { apache, own })
+    import_record::save(disk, &Origin { apache, own })
 }
 
 /// Replaces the state stored in `log` with `source`, and starts a new log with the id `log_ids[1]`. The result

@@ -30,7 +30,7 @@ pub mod dump;
 pub mod export;
 pub mod folder;
 pub mod import;
-pub mod origin;
+pub mod import_record;
 mod read;
 mod snap_file;
 mod txn_log;

@@ -15,7 +15,7 @@ use crate::time::Instant;
 pub(super) enum Purpose {
     /// It shortens the next recovery.
     Routine,
-    /// It replaces overwritten files (see [`super::restore`]).
+    /// It replaces overwritten files (see [`super::lost_files`]).
     Emergency,
     /// It replaces the whole state. A new log with this id starts after it.
     Install { log_id: u64 },

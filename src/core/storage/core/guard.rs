@@ -1,7 +1,7 @@
 //! Notices when another program deletes, renames, replaces or overwrites a file that recovery needs. A cleanup job is
 //! enough for that: the preallocated segment and the newest snapshot of a quiet server look old.
 //!
-//! The log core keeps all those files open. Their contents therefore outlive their names, and [`super::restore`] can
+//! The log core keeps all those files open. Their contents therefore outlive their names, and [`super::lost_files`] can
 //! write them again.
 //!
 //! A report that promises durability is held until a check *after* the write has found every file in place. Under load
@@ -20,12 +20,12 @@ use super::LogCore;
 use super::background::Background;
 use super::interface::{FileEvent, Loss, Report, ScrubEvent};
 use crate::ids::Zxid;
-use crate::storage::apache::origin;
 use crate::storage::blocking::{read_range, remove_if_present};
 use crate::storage::damaged::damaged_name;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, FileStat};
 use crate::storage::epochs::COPY_NAMES;
 use crate::storage::error::StorageError;
+use crate::storage::import_header;
 use crate::storage::log::format::segment_name;
 use crate::storage::log::marker::MARKER_NAME;
 use crate::storage::retention::covered_segments;
@@ -38,7 +38,7 @@ use crate::time::Instant;
 const READ_TIMES_EVERY: Duration = Duration::from_millis(5);
 
 /// The files of one block that recovery needs if they exist.
-const SMALL_NAMES: [&str; 3] = [COPY_NAMES[0], COPY_NAMES[1], origin::NAME];
+const SMALL_NAMES: [&str; 3] = [COPY_NAMES[0], COPY_NAMES[1], import_header::NAME];
 
 /// Owns the open files that recovery needs, and holds back the promises that depend on them.
 #[derive(Default)]

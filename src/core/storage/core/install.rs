@@ -6,8 +6,8 @@
 
 use super::LogCore;
 use super::interface::{Options, Report};
-use super::kept::set_aside;
 use super::new_segment::{Rewritten, begin_segment, unused_sequence};
+use super::replaced_files::set_aside;
 use crate::ids::Zxid;
 use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{Disk, DiskError};

@@ -33,7 +33,7 @@
 //! Acknowledged blocks are never rewritten, so a torn write can only damage unacknowledged data.
 //!
 //! Other programs may delete or change the files. The log core notices that before it acknowledges a write (`guard`),
-//! and makes the data durable again (`restore`). It does the same about damage that it finds by reading them (`scrub`).
+//! and makes the data durable again (`lost_files`). It does the same about damage that it finds by reading them (`scrub`).
 mod activity;
 mod background;
 mod controls;
@@ -41,14 +41,14 @@ mod frames;
 mod guard;
 mod install;
 mod interface;
-mod kept;
+mod lost_files;
 mod marker;
 mod new_segment;
 mod opening;
 mod pace;
 mod purge;
 mod repair;
-mod restore;
+mod replaced_files;
 mod scrub;
 mod segments;
 mod snapshots;
@@ -70,10 +70,10 @@ use self::guard::Guard;
 pub use self::interface::{
     Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ScrubEvent, ShortSegments,
 };
-pub use self::kept::KEPT_SUFFIX;
-use self::kept::Kept;
 use self::marker::MarkerWriter;
 use self::purge::Purge;
+pub use self::replaced_files::KEPT_SUFFIX;
+use self::replaced_files::Kept;
 use self::scrub::Scrub;
 use self::segments::Segments;
 use self::snapshots::Snapshots;

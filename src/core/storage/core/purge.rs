@@ -18,7 +18,7 @@ use std::time::Duration;
 use super::LogCore;
 use super::background::Background;
 use super::interface::{Hold, KEPT_BYTES_MAX, Report};
-use super::kept::is_kept;
+use super::replaced_files::is_kept;
 use crate::ids::Zxid;
 use crate::storage::damaged::is_damaged;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};

@@ -1,9 +1,9 @@
 //! Performs the repairs that recovery has listed, and removes the incomplete files that a crash has left.
 
 use super::interface::Options;
-use super::kept::{is_kept, set_aside};
 use super::new_segment::{begin_segment, unused_sequence};
 use super::purge::is_purged;
+use super::replaced_files::{is_kept, set_aside};
 use crate::ids::Zxid;
 use crate::storage::blocking::{remove_if_present, sync_now};
 use crate::storage::damaged::damaged_name;

@@ -1,7 +1,7 @@
 //! Reads the data files in the background, to find damage while the tree in memory is still right.
 //!
 //! A *pass* reads all snapshots and segments, newest first, and then the epochs. A damaged file that recovery needs is
-//! treated like one that another program has overwritten: an emergency snapshot replaces it ([`super::restore`]). Either
+//! treated like one that another program has overwritten: an emergency snapshot replaces it ([`super::lost_files`]). Either
 //! way the file is renamed, so that neither recovery nor a learner relies on it.
 //!
 //! The log's own writes hide another program's writes from the guard. So the *recent* segments, which the log has

@@ -2,8 +2,8 @@
 
 mod background;
 mod hold;
-mod kept;
 mod lost;
+mod replaced_files;
 mod retention;
 mod scrub;
 mod short;

@@ -10,8 +10,8 @@ use zoo_core::wire::stat::Stat;
 use super::RECORD_LEN_MAX;
 use super::error::{Error, ErrorKind, StartError};
 use crate::datadir;
+use crate::rt::disk::{self, Ring};
 use crate::rt::read_only::ReadOnlyFolder;
-use crate::rt::ring::{self, Ring};
 use crate::rt::{clock, process};
 
 /// A durable tree of znodes without a server or a network. Every change is durable when its call returns.
@@ -61,7 +61,7 @@ impl Storage {
         let directory = directory.as_ref();
         let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
         later::refuse(&mut ReadOnlyFolder::uncached(directory)).map_err(|error| failed(ErrorKind::Storage(error)))?;
-        let ring = Ring::open(directory, &ring::Options::default());
+        let ring = Ring::open(directory, &disk::Options::default());
         let ring = ring.map_err(|error| failed(StartError::new(datadir::Error::Open(error).into()).into()))?;
         let mut options = DurableTreeOptions::new(process::random());
         options.tree.hash_seed = process::random();

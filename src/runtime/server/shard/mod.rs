@@ -5,7 +5,7 @@
 //! | this file | the tasks for the inbox, the replica, ticks and deferred work |
 //! | `serve`, `socket` | the task and the socket of each connection |
 //! | `logins` | password delays and the SASL mechanisms |
-//! | `tls/` | handshakes and records |
+//! | `tls/`, `tls_records` | handshakes and records |
 //! | `report` | four-letter commands, and the queries of the HTTP interfaces |
 //!
 //! The tasks share the state machine without a lock, and never borrow it across an await.
@@ -15,6 +15,7 @@ mod report;
 mod serve;
 mod socket;
 mod tls;
+mod tls_records;
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;

@@ -14,10 +14,10 @@ use zoo_core::wire::txn::{Txn, TxnRecord};
 use zoo_runtime::rt::{clock, limits, process};
 
 use crate::cli::EXIT_FAILED;
-use crate::cli::args::parse_zxid;
 use crate::cli::failure::Failure;
 use crate::command::logging::{print_error, print_text};
 use crate::command::progress::ProgressLine;
+use crate::command::units::parse_zxid;
 use crate::store::Location;
 
 /// The last millisecond of the year 9999. RFC 3339 has no later time.

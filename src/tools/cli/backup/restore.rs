@@ -6,10 +6,9 @@ use zoo_core::storage::timeline::State;
 
 use super::common::{self, TargetArgs};
 use crate::cli::advice::data_failed;
-use crate::cli::args::ConfigArgs;
+use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::sessions::SessionArgs;
-use crate::cli::takeover::configured;
 use crate::command::logging::print_text;
 use crate::store::Location;
 

@@ -22,8 +22,9 @@ use zoo_runtime::server::options::Options;
 
 use self::members::NewMembers;
 use super::args::RecoverArgs;
+use super::configure::configured;
 use super::failure::Failure;
-use super::takeover::{configured, ended};
+use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard};
 use crate::command::logging::{print_error, print_text};
 use crate::config::{APACHE_FOLDER, Config, FOLDER};

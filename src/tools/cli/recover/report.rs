@@ -8,8 +8,9 @@ use zoo_core::wire::trust::Trust;
 use zoo_runtime::datadir::Contents;
 
 use super::members::NewMembers;
-use crate::cli::args::{ConfigArgs, RecoverArgs};
+use crate::cli::args::RecoverArgs;
 use crate::cli::backup::common::{stamp_text, utc};
+use crate::cli::configure::ConfigArgs;
 use crate::config::Config;
 use crate::store::Location;
 

@@ -2,7 +2,6 @@
 //!
 //! Each function takes `by`, the setting that enables TLS on the port. With `None`, it loads nothing.
 
-pub(super) mod builder;
 pub(super) mod client;
 mod handshake;
 mod keys;

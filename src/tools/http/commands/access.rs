@@ -13,10 +13,11 @@ use zoo_runtime::server::audit::AdminRecorder;
 
 use super::reply::{self, Refusal, check_serving};
 use crate::http::access::{self, LoginError, Password};
-use crate::http::console::{self, has_known_host};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
 use crate::http::options::Access;
+use crate::http::origin::{has_known_host, is_page};
+use crate::http::tree_access;
 
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
 /// the ACLs of its znodes. Returns the recorder that writes the command's audit records.
@@ -44,8 +45,8 @@ pub(super) async fn authorize(
         ));
     }
     let options = context.options.clients.auth.clone();
-    let identities = if command == Command::Limit && console::is_page(headers) {
-        console::authorize_reader(context, peer, headers, Vec::new()).map_err(Refusal::from)
+    let identities = if command == Command::Limit && is_page(headers) {
+        tree_access::authorize_reader(context, peer, headers, Vec::new()).map_err(Refusal::from)
     } else {
         identities(context, headers, peer).await
     };
@@ -86,7 +87,7 @@ pub(super) async fn authorize(
 pub(super) async fn authorize_paths(context: &Context, peer: &Peer, headers: &HeaderMap) -> reply::Result<()> {
     let has_login = context.options.clients.requires_login && headers.contains_key(AUTHORIZATION);
     let proved = if has_login { identities(context, headers, peer).await? } else { Vec::new() };
-    Ok(console::authorize_paths(context, peer, headers, proved)?)
+    Ok(tree_access::authorize_paths(context, peer, headers, proved)?)
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.

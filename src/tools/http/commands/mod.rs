@@ -3,25 +3,19 @@
 //! | file | purpose |
 //! |---|---|
 //! | `queries` | the commands that report the status or reset statistics |
-//! | `observers` | the statistics of observers since their last reset |
 //! | `access` | authorizes the commands that need an administrator |
-//! | `rate_limit` | the interval between two snapshots or restores |
 //! | `snapshot`, `restore` | send and replace the whole tree |
 //! | `shed` | closes client connections |
 //! | `top`, `limit` | find the client that causes the load, and slow it down |
 //! | `reply` | the HTTP responses |
-//! | `state` | what the commands remember between requests |
 
 mod access;
 mod limit;
-mod observers;
 mod queries;
-mod rate_limit;
 mod reply;
 mod restore;
 mod shed;
 mod snapshot;
-pub(super) mod state;
 mod top;
 
 use std::sync::Arc;
@@ -31,9 +25,9 @@ use hyper::{Method, StatusCode};
 use zoo_runtime::admin::command::{self, Command};
 
 use self::reply::Refusal;
-use super::console::may_be_forged;
 use super::context::Context;
 use super::exchange::{Body, Peer, Request, Response, WithHeader, empty, method_not_allowed};
+use super::origin::may_be_forged;
 
 /// The allowed HTTP methods, as Apache's Jetty server lists them. The list names TRACE although TRACE is forbidden.
 const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";

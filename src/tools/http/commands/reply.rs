@@ -2,14 +2,16 @@
 
 use bytes::Bytes;
 use hyper::StatusCode;
+use hyper::header::RETRY_AFTER;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
 use zoo_runtime::monitor::Inspection;
 use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
 
-use crate::http::console::Failure;
+use crate::http::command_state::TooSoon;
 use crate::http::exchange::{JSON, Response, whole};
+use crate::http::failure::Failure;
 
 pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
 
@@ -126,4 +128,17 @@ pub(super) fn ok(body: impl Into<Bytes>) -> Response {
 
 pub(super) fn refusal(status: StatusCode, name: &str, error: &str) -> Response {
     whole(status, JSON, command::refusal(name, error))
+}
+
+impl TooSoon {
+    pub(super) fn response(self, command: Command) -> Response {
+        let Self { retry_after_seconds } = self;
+        let error = format!(
+            "A {} is running or ran within admin.rateLimiterIntervalInMS; try again in {retry_after_seconds} s",
+            command.name()
+        );
+        let mut response = refusal(StatusCode::TOO_MANY_REQUESTS, command.name(), &error);
+        response.headers_mut().insert(RETRY_AFTER, retry_after_seconds.into());
+        response
+    }
 }

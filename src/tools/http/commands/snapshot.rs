@@ -23,8 +23,8 @@ use zoo_runtime::rt::clock;
 use zoo_runtime::server::audit::AdminRecorder;
 use zoo_runtime::server::backup::Backup;
 
-use super::rate_limit::Permit;
 use super::reply::{self, check_serving};
+use crate::http::command_state::Permit;
 use crate::http::context::Context;
 use crate::http::exchange::{Body, Peer, Request, Response, WithHeader, parameter};
 use crate::http::options::Access;

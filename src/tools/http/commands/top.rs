@@ -16,9 +16,9 @@ use zoo_runtime::monitor::{Inspection, top};
 
 use super::access;
 use super::reply::{self, Refusal};
-use crate::http::console;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
+use crate::http::{console, tree_access};
 
 const SECONDS_DEFAULT: u64 = 10;
 
@@ -26,7 +26,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
     let headers = request.headers();
     let proved =
         if headers.contains_key(AUTHORIZATION) { access::identities(context, headers, peer).await? } else { vec![] };
-    let identities = console::authorize_reader(context, peer, headers, proved)?;
+    let identities = tree_access::authorize_reader(context, peer, headers, proved)?;
     let seconds = parameter(&request, "seconds").map_or(Some(SECONDS_DEFAULT), |text| text.parse().ok());
     let seconds = seconds.filter(|seconds| (1..=TRAFFIC_SPAN_MAX.as_secs()).contains(seconds));
     let seconds = seconds.ok_or_else(|| Refusal::invalid("seconds must be a number from 1 to 60"))?;

@@ -19,10 +19,11 @@ use zoo_runtime::server::inspector::Unavailable;
 
 use super::others::ask_others;
 use super::paging::{Paging, shortened};
-use super::reply::{Failure, Reply, ok};
+use super::reply::{Reply, ok};
 use super::report::parse_hex;
 use crate::http::context::Context;
 use crate::http::exchange::{Request, parameter};
+use crate::http::failure::Failure;
 
 /// How long the shards may take for a list query.
 const LIST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);

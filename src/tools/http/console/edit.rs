@@ -26,10 +26,11 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
 
-use super::access;
-use super::reply::{Failure, Form, Reply, ok, read_form};
+use super::reply::{Form, Reply, ok, read_form};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
+use crate::http::failure::Failure;
+use crate::http::tree_access;
 
 /// How long an edit may take. The session that is opened for the edit also requests this as its timeout.
 const EDIT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -43,7 +44,7 @@ const FIELDS_BYTES_MAX: usize = 64 << 10;
 /// Handles `POST edit`. The form contains `op` (`create`, `set`, `acl` or `delete`), `path` and the fields of that
 /// operation.
 pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Reply {
-    let (options, identities) = (&context.options.console, access::authorize(context, peer, &request)?);
+    let (options, identities) = (&context.options.console, tree_access::authorize(context, peer, &request)?);
     if !options.policy.may_write {
         return Err(Failure::forbidden("READ_ONLY", "Editing is disabled. Set admin.console.write=true to enable it."));
     }

@@ -13,7 +13,7 @@ use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, Level, State};
 use zoo_runtime::admin::verdict::{Finding, Port, Server};
 
-use super::options::Endpoint;
+use super::Endpoint;
 use super::peers::{ProbeOutcome, Probed};
 use super::probe::ProbeError;
 use super::report::{Learner, Presence, Report};

@@ -22,10 +22,10 @@ const EVENTS_MAX: usize = 32;
 const SLOW_SYNCS_TOGETHER_MS: i64 = 60_000;
 
 /// The measurements of this server at one point in time.
-pub(super) struct Sample {
+pub(in crate::http) struct Sample {
     pub(super) at: Instant,
     pub(super) wall: WallTime,
-    pub(super) summary: ServerSummary,
+    pub(in crate::http) summary: ServerSummary,
 }
 
 /// A period that the page can show.

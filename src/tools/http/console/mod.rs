@@ -7,25 +7,23 @@
 //! | file | purpose |
 //! |---|---|
 //! | `html` | assembles the page from the files in `page/`, and sets the security headers |
-//! | `options`, `state`, `reply` | startup options; shared state; JSON responses and errors |
+//! | `state`, `reply` | shared state; JSON responses |
 //! | `sampler`, `history` | sample this server in the background, and keep the last hour |
 //! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
 //! | `ensemble` | combines all evidence into the state of each member |
 //! | `overview` | the response that the page polls |
 //! | `others` | the load and the clients of the other members |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
-//! | `origin`, `access`, `logins` | reject cross-site requests; apply the rules of the client ports; store logins |
+//! | `identity`, `logins` | log in and out; store logins |
 //! | `tree`, `edit` | read znodes and quotas; write through a client connection |
 
-mod access;
 mod clients;
 mod edit;
 mod ensemble;
 mod history;
 mod html;
+mod identity;
 mod logins;
-mod options;
-mod origin;
 mod others;
 mod overview;
 mod paging;
@@ -45,15 +43,14 @@ use hyper::{Method, StatusCode};
 
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
+use super::failure::Failure;
+use super::tree_access::authorize_paths;
 
-pub(super) use self::access::{authorize_paths, authorize_reader, health_for};
-pub use self::options::{Endpoint, Options, Policy};
-pub(super) use self::origin::{has_known_host, is_page, may_be_forged};
 pub(super) use self::others::others;
 pub(crate) use self::peers::{OwnPorts, Target};
-pub(super) use self::reply::Failure;
 pub(super) use self::sampler::keep_sampling;
 pub(super) use self::state::Console;
+pub use super::options::console::{Endpoint, Options, Policy};
 
 /// Whether [`respond`] handles this path.
 pub(super) fn owns(path: &str) -> bool {
@@ -66,8 +63,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
     let name = path.strip_prefix("/console/api/");
     let result = match name {
         Some("login" | "logout" | "edit") if request.method() != Method::POST => Ok(method_not_allowed("POST")),
-        Some("login") => access::login(context, peer, request).await,
-        Some("logout") => access::logout(context, &request),
+        Some("login") => identity::login(context, peer, request).await,
+        Some("logout") => identity::logout(context, &request),
         Some("edit") => edit::edit(context, peer, request).await,
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => Ok(method_not_allowed("GET, HEAD")),
         None => Ok(html::page()),
@@ -83,7 +80,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         }
         Some("session") => clients::session(context, &request).await,
         Some("watches") => clients::watches(context, &request).await,
-        Some("identity") => access::identity(context, peer, &request),
+        Some("identity") => identity::identity(context, peer, &request),
         Some("znode") => tree::znode(context, peer, &request).await,
         Some("children") => tree::children(context, peer, &request).await,
         Some("search") => tree::search(context, peer, &request).await,

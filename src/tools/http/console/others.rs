@@ -5,7 +5,7 @@ use zoo_core::ids::ServerId;
 use zoo_runtime::admin::top::Top;
 use zoo_runtime::server::inspector::Unavailable;
 
-use super::options::Endpoint;
+use super::Endpoint;
 use super::peers::ProbeOutcome;
 use super::probe;
 use super::state::lock;

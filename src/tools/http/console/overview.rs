@@ -17,12 +17,13 @@ use super::ensemble::{Evidence, MemberState, style};
 use super::history::{Range, Sample};
 use super::peers::{OwnPorts, Target};
 use super::probe::admin_tls;
-use super::reply::{Failure, Reply, ok};
+use super::reply::{Reply, ok};
 use super::report::{Learner, Presence, Report};
 use super::sampler;
 use super::state::lock;
 use crate::http::context::Context;
 use crate::http::exchange::{JSON, Request, parameter, whole};
+use crate::http::failure::Failure;
 
 /// How long the handler waits for the probes that it has sent to other members. If a probe takes longer, its result
 /// appears in a later response.

@@ -15,7 +15,7 @@ use zoo_core::time::Instant;
 use zoo_runtime::rt::clock;
 use zoo_runtime::tls::Connector;
 
-use super::options::Endpoint;
+use super::Endpoint;
 use super::probe::{self, ProbeError};
 use super::report::Report;
 

@@ -13,7 +13,7 @@ use zoo_core::quorum::HostPort;
 use zoo_runtime::rt::{limits, resolver};
 use zoo_runtime::tls::Connector;
 
-use super::options::Endpoint;
+use super::Endpoint;
 use super::report::Report;
 use crate::http::options::{Options, Transport};
 

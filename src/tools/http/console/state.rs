@@ -1,10 +1,14 @@
 //! The state that the console's handlers share. Only the HTTP thread uses it, so the locks are never contended.
 
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio::sync::{Mutex as Queue, Notify};
+use zoo_core::wire::acl::Id;
+use zoo_runtime::rt::clock;
+use zoo_runtime::server::inspector::Unavailable;
 
-use super::history::History;
+use super::history::{History, Sample};
 use super::logins::Logins;
 use super::peers::Peers;
 
@@ -26,6 +30,17 @@ pub(in crate::http) struct Console {
     pub(super) searches: Arc<Queue<()>>,
     /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
+}
+
+impl Console {
+    pub(in crate::http) fn latest(&self) -> Result<Arc<Sample>, Unavailable> {
+        lock(&self.history).latest()
+    }
+
+    /// The identities of a login, if it is still valid.
+    pub(in crate::http) fn login(&self, token: &[u8], address: IpAddr) -> Option<Vec<Id<'static>>> {
+        lock(&self.logins).find(token, address, clock::now())
+    }
 }
 
 /// Locks `mutex` and ignores poisoning. The locks guard only samples and logins, which stay usable after a panic.

@@ -21,7 +21,6 @@ use zoo_runtime::server;
 use zoo_runtime::server::inspector::ClientPort;
 
 use super::Endpoint;
-use super::access::admit;
 use super::ensemble::{Evidence, MemberState};
 use super::history::{History, Range, Sample, interval};
 use super::logins::{IDLE_MAX, LOGINS_MAX, Logins};
@@ -31,6 +30,7 @@ use super::probe::ProbeError;
 use super::report::{Presence, Report};
 use crate::http::exchange::{Interface, Peer};
 use crate::http::options::ClientRules;
+use crate::http::tree_access::admit;
 
 fn ip(text: &str) -> IpAddr {
     text.parse().unwrap()

@@ -22,12 +22,13 @@ use zoo_runtime::admin::health::State;
 use zoo_runtime::monitor::listings::Reservation;
 use zoo_runtime::rt::clock;
 
-use super::access;
 use super::clients::TREE_ONLY;
 use super::paging::{Paging, shortened};
-use super::reply::{Failure, Reply, ok};
+use super::reply::{Reply, ok};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
+use crate::http::failure::Failure;
+use crate::http::tree_access;
 
 /// The limits of a search. All other reads of the tree wait for it.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
@@ -58,7 +59,7 @@ async fn read(
     request: &Request,
     render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
 ) -> Reply {
-    let (identities, options) = (access::authorize(context, peer, request)?, context.options.clients.auth.clone());
+    let (identities, options) = (tree_access::authorize(context, peer, request)?, context.options.clients.auth.clone());
     let has_lease = context.inspector()?.health().state != State::LeaseOverdue;
     let reply = context.inspect(TREE_ONLY, move |mut inspection| {
         // If this server is not serving or its lease is overdue, its copy of the ACLs may be outdated. Refuse the

@@ -1,8 +1,6 @@
-//! TLS on the connections of clients.
+//! The TLS handshakes of clients.
 
 mod handshake;
-mod records;
 mod stalled;
 
-pub(super) use records::Records;
 pub(super) use stalled::StalledHandshakes;

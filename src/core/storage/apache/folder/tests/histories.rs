@@ -3,7 +3,7 @@
 use super::*;
 use crate::storage::apache::export::{Imported, write_snapshot};
 use crate::storage::apache::import::{Import, install};
-use crate::storage::apache::origin::FolderSummary;
+use crate::storage::apache::import_record::FolderSummary;
 use crate::storage::epochs::Epochs;
 use crate::tree::ephemeral_type::owner_of_ttl;
 use crate::wire::acl::AclList;

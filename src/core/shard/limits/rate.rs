@@ -39,18 +39,18 @@ pub struct TooManyLimits;
 
 /// A limit and its use, by the generic cell rate algorithm.
 #[derive(Debug)]
-pub(super) struct Bucket {
-    pub(super) limit: Limit,
+pub(crate) struct Bucket {
+    pub(crate) limit: Limit,
     /// For requests and for bytes: the time until which the client has used up its rate, in nanoseconds.
     used_until: [AtomicU64; 2],
 }
 
 impl Bucket {
-    pub(super) fn is_open(&self, now: Instant) -> bool {
+    pub(crate) fn is_open(&self, now: Instant) -> bool {
         self.used_until.iter().all(|until| until.load(Ordering::Relaxed) <= now.0.saturating_mul(1000))
     }
 
-    pub(super) fn charge(&self, requests: u64, bytes: u64, now: Instant) {
+    pub(crate) fn charge(&self, requests: u64, bytes: u64, now: Instant) {
         let (now, amounts) = (now.0.saturating_mul(1000), [(requests, self.limit.requests), (bytes, self.limit.bytes)]);
         for (until, (amount, rate)) in self.used_until.iter().zip(amounts) {
             let Some(rate) = rate else { continue };
@@ -92,7 +92,7 @@ impl Limits {
     }
 
     /// The buckets, if they have changed since the caller's last call. `seen` begins at 0.
-    pub(super) fn poll(&self, seen: &mut u64) -> Option<Vec<Arc<Bucket>>> {
+    pub(crate) fn poll(&self, seen: &mut u64) -> Option<Vec<Arc<Bucket>>> {
         let changes = self.changes.load(Ordering::Acquire);
         (std::mem::replace(seen, changes) != changes).then(|| self.buckets().clone())
     }

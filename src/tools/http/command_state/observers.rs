@@ -8,16 +8,16 @@ use zoo_runtime::admin::status::ObserverStatus;
 
 /// The status of each observer when the statistics were last reset.
 #[derive(Default)]
-pub(super) struct Baseline(Mutex<Vec<ObserverStatus>>);
+pub(in crate::http) struct Baseline(Mutex<Vec<ObserverStatus>>);
 
 impl Baseline {
-    pub(super) fn reset(&self, status: &Status) {
+    pub(in crate::http) fn reset(&self, status: &Status) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = observers(status);
     }
 
     /// The observers with their packet counts since the last reset. If an observer has reconnected since the reset, its
     /// counts cover only the new connection.
-    pub(super) fn since_reset(&self, status: &Status) -> Vec<ObserverStatus> {
+    pub(in crate::http) fn since_reset(&self, status: &Status) -> Vec<ObserverStatus> {
         let baseline = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut observers = observers(status);
         for now in &mut observers {

@@ -1,19 +1,23 @@
 //! What the admin commands remember between requests.
 
+mod observers;
+mod rate_limit;
+
 use std::sync::{Arc, OnceLock};
 
-use super::observers::Baseline;
-use super::rate_limit::RateLimit;
+use self::observers::Baseline;
+use self::rate_limit::RateLimit;
+pub(super) use self::rate_limit::{Permit, TooSoon};
 use crate::http::restorer::Restorer;
 
 /// The state that the admin commands keep between requests.
 #[derive(Default)]
-pub(in crate::http) struct State {
-    pub(super) observers: Baseline,
-    pub(super) snapshots: RateLimit,
-    pub(super) restores: RateLimit,
+pub(in crate::http) struct CommandState {
+    pub(in crate::http) observers: Baseline,
+    pub(in crate::http) snapshots: RateLimit,
+    pub(in crate::http) restores: RateLimit,
     /// Makes the requests for `top` run one at a time.
-    pub(super) tops: tokio::sync::Mutex<()>,
+    pub(in crate::http) tops: tokio::sync::Mutex<()>,
     /// Executes the `restore` command. It is set once the server has started.
     pub(in crate::http) restorer: OnceLock<Arc<dyn Restorer>>,
 }

@@ -8,26 +8,19 @@ use std::net::IpAddr;
 
 use hyper::header::HeaderValue;
 use hyper::{HeaderMap, StatusCode};
-use serde_json::json;
 use zoo_core::pipeline::auth;
 use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::health::Health;
-use zoo_runtime::rt::clock;
 use zoo_runtime::server::inspector::{ClientPort, Unavailable};
 
-use super::origin;
-use super::reply::{Failure, Reply, ok, read_form};
-use super::state::lock;
-use crate::http::access::{self, LoginError, Password};
-use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request, is_proxied};
-use crate::http::options::ClientRules;
+use super::context::Context;
+use super::exchange::{Peer, Request, is_proxied};
+use super::failure::Failure;
+use super::options::ClientRules;
+use super::{access, origin};
 
 /// The name of the HTTP header that carries the user's login token.
-const TOKEN: &str = "x-zoo-login";
-
-/// Maximum size of a login request. It also limits the memory that the server needs to store one login.
-const LOGIN_BYTES_MAX: usize = 4096;
+pub(super) const TOKEN: &str = "x-zoo-login";
 
 /// Returns the user's identities. Fails if the client port would reject a client with these identities.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
@@ -35,7 +28,7 @@ pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Re
 }
 
 /// Like [`authorize`], for a reader that may be a script, and that has proved these identities in another way.
-pub(in crate::http) fn authorize_reader(
+pub(super) fn authorize_reader(
     context: &Context,
     peer: &Peer,
     headers: &HeaderMap,
@@ -58,15 +51,14 @@ pub(in crate::http) fn authorize_reader(
 
 /// Where clients must log in, a stranger does not see the paths of ephemerals and watches either. A certificate that the admin
 /// port has accepted is enough.
-pub(in crate::http) fn authorize_paths(
+pub(super) fn authorize_paths(
     context: &Context,
     peer: &Peer,
     headers: &HeaderMap,
     mut proved: Vec<Id<'static>>,
 ) -> Result<(), Failure> {
     let rules = &context.options.clients;
-    let login =
-        |token: &HeaderValue| lock(&context.console.logins).find(token.as_bytes(), peer.address.ip(), clock::now());
+    let login = |token: &HeaderValue| context.console.login(token.as_bytes(), peer.address.ip());
     proved.extend(headers.get(TOKEN).and_then(login).into_iter().flatten());
     let counts = |id: &Id<'_>| ["super", "sasl"].contains(&&*id.scheme) || rules.enforced_schemes.contains(&*id.scheme);
     if !rules.requires_login || peer.certificate_subject.is_some() || proved.iter().any(counts) {
@@ -78,7 +70,7 @@ pub(in crate::http) fn authorize_paths(
 }
 
 /// The server's health, with the names of clients and znodes if this reader may see the tree.
-pub(in crate::http) fn health_for(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Health, Unavailable> {
+pub(super) fn health_for(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Health, Unavailable> {
     let health = context.inspector()?.health_with_names();
     let has_names = !health.limits.is_empty() || !health.nearly_full.is_empty();
     let may_read = has_names && authorize_reader(context, peer, headers, Vec::new()).is_ok();
@@ -93,59 +85,12 @@ fn admitted(context: &Context, identities: Vec<Id<'static>>) -> Result<Vec<Id<'s
     Ok(identities)
 }
 
-/// `GET identity`: who the user is, and how the user can log in.
-pub(super) fn identity(context: &Context, peer: &Peer, request: &Request) -> Reply {
-    let (rules, identities) = (&context.options.clients, identities(context, peer, request.headers())?);
-    let name = |id: &Id<'_>| match id.id.split_once(':') {
-        Some((user, _hash)) if id.scheme == "digest" => json!({ "scheme": id.scheme, "name": user }),
-        _ => json!({ "scheme": id.scheme, "name": id.id }),
-    };
-    let schemes = [("digest", rules.auth.digest_enabled), ("sasl", rules.sasl_users.is_some())];
-    Ok(ok(&json!({
-        "identities": identities.iter().map(name).collect::<Vec<_>>(),
-        "schemes": schemes.iter().filter(|(_, is_enabled)| *is_enabled).map(|(name, _)| name).collect::<Vec<_>>(),
-        "mayWrite": context.options.console.policy.may_write,
-    })))
-}
-
-/// Handles `POST login`, whose form has the fields `scheme`, `user` and `password`. If the login succeeds, the response
-/// contains a token.
-pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> Reply {
-    connection_identities(context, peer, request.headers())?;
-    let form = read_form(request, LOGIN_BYTES_MAX).await?;
-    let (scheme, user, password) = (form.get("scheme")?, form.get("user")?, form.get("password")?);
-    let proved = match scheme.as_str() {
-        "digest" => access::log_in(context, peer, Password::Digest(format!("{user}:{password}").as_bytes())).await,
-        "sasl" => access::log_in(context, peer, Password::Sasl { user: &user, password: &password }).await,
-        _ => Err(LoginError::Rejected),
-    };
-    let identities = proved.map_err(|error| match error {
-        LoginError::Rejected => {
-            tracing::warn!(target: "http", peer = %peer.address, "console login failed");
-            Failure::forbidden("LOGIN_FAILED", "The user or the password is wrong.")
-        }
-        LoginError::TooMany => {
-            let message = "Your address has tried too many passwords for this user. Wait a few seconds and try again.";
-            Failure::new(StatusCode::TOO_MANY_REQUESTS, "TOO_MANY_LOGINS", message)
-        }
-        LoginError::Unavailable(reason) => reason.into(),
-    })?;
-    Ok(ok(&json!({ "token": lock(&context.console.logins).open(peer.address.ip(), identities, clock::now()) })))
-}
-
-/// `POST logout`. It requires only the login's token.
-pub(super) fn logout(context: &Context, request: &Request) -> Reply {
-    let token = request.headers().get(TOKEN).ok_or_else(|| Failure::invalid("The request has no login."))?;
-    lock(&context.console.logins).close(token.as_bytes());
-    Ok(ok(&json!({})))
-}
-
 /// The identities that the connection provides (IP address and certificate), plus those of the user's login if the
 /// request has a login token.
-fn identities(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Vec<Id<'static>>, Failure> {
+pub(super) fn identities(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Vec<Id<'static>>, Failure> {
     let mut identities = connection_identities(context, peer, headers)?;
     if let Some(token) = headers.get(TOKEN) {
-        let login = lock(&context.console.logins).find(token.as_bytes(), peer.address.ip(), clock::now());
+        let login = context.console.login(token.as_bytes(), peer.address.ip());
         let expired = || Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_EXPIRED", "Your login has expired.");
         login.ok_or_else(expired)?.into_iter().for_each(|id| auth::add_identity(&mut identities, id));
     }
@@ -157,11 +102,15 @@ fn check_browsing(context: &Context) -> Result<(), Failure> {
     context.options.console.policy.may_browse.then_some(()).ok_or_else(disabled)
 }
 
-fn connection_identities(context: &Context, peer: &Peer, headers: &HeaderMap) -> Result<Vec<Id<'static>>, Failure> {
+pub(super) fn connection_identities(
+    context: &Context,
+    peer: &Peer,
+    headers: &HeaderMap,
+) -> Result<Vec<Id<'static>>, Failure> {
     check_browsing(context)?;
     // Fail early if no status sample is available, so that the user sees the real reason. `origin::check` reads this
     // server's host names from the latest sample. Without a sample, it would report a misleading `UNKNOWN_HOST`.
-    lock(&context.console.history).latest()?;
+    context.console.latest()?;
     origin::check(context, headers)?;
     admit(&context.options.clients, &context.inspector()?.client_ports(), peer, is_proxied(headers))
 }

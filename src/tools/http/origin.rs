@@ -15,14 +15,13 @@ use std::net::IpAddr;
 use hyper::HeaderMap;
 use hyper::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, REFERER, USER_AGENT};
 
-use super::reply::Failure;
-use super::state::lock;
-use crate::http::context::Context;
+use super::context::Context;
+use super::failure::Failure;
 
 const OWN_PAGE: &str = "x-zoo-console";
 
 /// Whether the request claims to come from the console's page.
-pub(in crate::http) fn is_page(headers: &HeaderMap) -> bool {
+pub(super) fn is_page(headers: &HeaderMap) -> bool {
     headers.contains_key(OWN_PAGE)
 }
 
@@ -58,7 +57,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
 }
 
 /// Whether another site may have caused this request for an admin command, directly or through DNS rebinding.
-pub(in crate::http) fn may_be_forged(context: &Context, headers: &HeaderMap) -> bool {
+pub(super) fn may_be_forged(context: &Context, headers: &HeaderMap) -> bool {
     // After DNS rebinding, a page can replace `User-Agent`, but it cannot remove `Accept-Language`.
     let may_be_browser = is_browser(headers) || headers.contains_key(ACCEPT_LANGUAGE);
     is_cross_site(headers) || may_be_browser && !has_known_host(context, headers)
@@ -78,7 +77,7 @@ pub(super) fn check(context: &Context, headers: &HeaderMap) -> Result<(), Failur
 }
 
 /// Whether the `Host` header is an IP address or a name of this server. `*` in a name matches any prefix.
-pub(in crate::http) fn has_known_host(context: &Context, headers: &HeaderMap) -> bool {
+pub(super) fn has_known_host(context: &Context, headers: &HeaderMap) -> bool {
     let host = host_of(headers.get(HOST).and_then(|value| value.to_str().ok()).unwrap_or_default());
     let matches = |name: &String| match name.strip_prefix('*') {
         Some(suffix) => host.ends_with(suffix),
@@ -88,7 +87,7 @@ pub(in crate::http) fn has_known_host(context: &Context, headers: &HeaderMap) ->
     {
         return true;
     }
-    let Ok(sample) = lock(&context.console.history).latest() else { return false };
+    let Ok(sample) = context.console.latest() else { return false };
     let members = sample.summary.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
     let addresses = members.flat_map(|member| member.addresses.iter().map(|own| &own.quorum).chain(&member.client));
     addresses.map(|address| &address.host).chain(&sample.summary.info.about.environment.host_name).any(matches)

@@ -20,7 +20,7 @@ use crate::rt::limits;
 const ENTRIES: u32 = 64;
 const _: () = assert!(ENTRIES as usize > UNDER_WAY_MAX);
 /// A durable write of up to this many bytes may use a blocking system call. Longer writes always run in the background.
-/// The documentation of `rt::ring` gives the reason.
+/// The documentation of `rt::disk` gives the reason.
 pub(super) const CALL_LEN_MAX: usize = 128 << 10;
 /// The log core has at most one append and one background operation in flight. So with two threads, an append never
 /// waits for a snapshot's sync.

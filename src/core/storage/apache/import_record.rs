@@ -29,22 +29,14 @@ use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk};
 use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
+pub use crate::storage::import_header::NAME;
+use crate::storage::import_header::{CRC, MAGIC, VERSION};
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
 use crate::wire::trust::Trust;
 
-/// The name of the file that summarizes Apache's folder.
-pub const NAME: &str = "origin";
-const MAGIC: &[u8; 8] = b"zoorigin";
-const VERSION: u32 = 1;
-const CRC: usize = 76;
 const STAMPS_CRC: usize = 88;
 /// A stamp covers this many bytes at the end of a snapshot, where its checksums are.
 const STAMPED_LEN: usize = 64;
-
-/// Whether this is the intact file of a later release.
-pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
-    block.starts_with(MAGIC) && get_u32(block, 8) > VERSION && get_u32(block, CRC) == crc32fast::hash(&block[..CRC])
-}
 
 /// A summary of Apache's folder. The summary changes when Apache writes to the folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

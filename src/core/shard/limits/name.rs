@@ -28,12 +28,12 @@ pub struct ClientName(Arc<str>);
 pub struct InvalidName(String);
 
 impl ClientName {
-    pub(super) fn of_address(address: IpAddr) -> Self {
+    pub(crate) fn of_address(address: IpAddr) -> Self {
         Self(format!("ip:{}", address.to_canonical()).into())
     }
 
     /// Returns `None` unless the identity names a user.
-    pub(super) fn of_identity(id: &Id<'_>) -> Option<Self> {
+    pub(crate) fn of_identity(id: &Id<'_>) -> Option<Self> {
         let user = if id.scheme == "digest" { id.id.split(':').next()? } else { &id.id };
         let user = &user[..user.floor_char_boundary(USER_BYTES_MAX)];
         SCHEMES

@@ -45,7 +45,7 @@ impl Default for Options {
     }
 }
 
-/// How a write is made durable. See the documentation of `rt::ring`.
+/// How a write is made durable. See the documentation of `rt::disk`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
     /// The write carries the flag `RWF_DSYNC`, so it needs no separate sync.

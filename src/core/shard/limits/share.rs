@@ -14,13 +14,13 @@ type ByKey = BTreeMap<Box<str>, Arc<AtomicUsize>>;
 pub(crate) struct Totals(Mutex<ByKey>);
 
 impl Totals {
-    pub(super) fn join(&self, key: &str) -> Share {
+    pub(crate) fn join(&self, key: &str) -> Share {
         let total = self.lock().entry(key.into()).or_default().clone();
         Share { total, own: Cell::new(0), waiting: RefCell::default() }
     }
 
     /// Forgets a share, unless some shard still has it.
-    pub(super) fn forget(&self, key: &str) {
+    pub(crate) fn forget(&self, key: &str) {
         let mut all = self.lock();
         if all.get(key).is_some_and(|total| Arc::strong_count(total) == 1) {
             all.remove(key);
@@ -33,17 +33,17 @@ impl Totals {
 }
 
 /// One shard's view of a share.
-pub(super) struct Share {
+pub(crate) struct Share {
     total: Arc<AtomicUsize>,
     /// This shard's part of `total`.
     own: Cell<usize>,
     /// The connections that wait for space, oldest first. Some may have closed since.
-    pub(super) waiting: RefCell<VecDeque<ConnectionId>>,
+    pub(crate) waiting: RefCell<VecDeque<ConnectionId>>,
 }
 
 impl Share {
     #[inline]
-    pub(super) fn hold(&self, bytes: usize) {
+    pub(crate) fn hold(&self, bytes: usize) {
         if bytes > 0 {
             self.own.update(|own| own + bytes);
             self.total.fetch_add(bytes, Relaxed);
@@ -51,21 +51,21 @@ impl Share {
     }
 
     #[inline]
-    pub(super) fn release(&self, bytes: usize) {
+    pub(crate) fn release(&self, bytes: usize) {
         if bytes > 0 {
             self.own.update(|own| own - bytes);
             self.total.fetch_sub(bytes, Relaxed);
         }
     }
 
-    pub(super) const fn own(&self) -> usize {
+    pub(crate) const fn own(&self) -> usize {
         self.own.get()
     }
 
     /// Whether a write may join. A shard can always have an equal part of `bytes_max`. So none starves, and none has to
     /// wake another: a shard that waits has writes of its own to wait for.
     #[inline]
-    pub(super) fn has_space(&self, bytes_max: usize, shards: usize) -> bool {
+    pub(crate) fn has_space(&self, bytes_max: usize, shards: usize) -> bool {
         self.own() * shards < bytes_max || self.total.load(Relaxed) < bytes_max
     }
 }

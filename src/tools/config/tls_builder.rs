@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use zoo_runtime::tls::Connector;
 
-use super::client::{ClientSource, PRIVATE_KEY};
-use crate::config::client_login::ClientSettings;
-use crate::config::error::{ConfigError, Location};
+use super::client_login::ClientSettings;
+use super::error::{ConfigError, Location};
+use super::tls::client::{ClientSource, PRIVATE_KEY};
 
 /// Loads certificates and keys, and builds the [`Connector`] of a client.
 ///

@@ -20,7 +20,7 @@ const ENCRYPT_BYTES_MAX: usize = 256 << 10;
 
 /// A connection's TLS session and its unsent TLS records.
 #[derive(Debug)]
-pub(in crate::server::shard) struct Records {
+pub(super) struct Records {
     session: Box<Session>,
     ciphertext: Vec<u8>,
     /// How many bytes of plaintext `ciphertext` stands for.
@@ -30,13 +30,13 @@ pub(in crate::server::shard) struct Records {
 }
 
 impl Records {
-    pub(in crate::server::shard) fn new(session: Box<Session>) -> Self {
+    pub(super) fn new(session: Box<Session>) -> Self {
         Self { session, ciphertext: Vec::new(), consumed: 0, frame_rest: 0 }
     }
 
     /// Encrypts the start of `plain`, unless earlier records are unsent, and calls `write` once. The plaintext counts as
     /// taken only when all of its records are sent.
-    pub(in crate::server::shard) fn send(&mut self, plain: &[u8], write: impl FnOnce(&[u8]) -> Sent) -> Sent {
+    pub(super) fn send(&mut self, plain: &[u8], write: impl FnOnce(&[u8]) -> Sent) -> Sent {
         if self.ciphertext.is_empty() {
             self.encrypt(plain);
         }
@@ -72,7 +72,7 @@ impl Records {
 
     /// Appends the plaintext of `records` to `plain`. If TLS itself must reply, this tries once to `write` the reply.
     /// What is left of it goes out with the next response.
-    pub(in crate::server::shard) fn decrypt(
+    pub(super) fn decrypt(
         &mut self,
         records: &[u8],
         plain: &mut Vec<u8>,
@@ -87,12 +87,12 @@ impl Records {
 
     /// Whether the connection should be closed soon, because its TLS key has reached the data limit (see
     /// [`Session::is_at_key_limit`]).
-    pub(in crate::server::shard) fn is_at_key_limit(&self) -> bool {
+    pub(super) fn is_at_key_limit(&self) -> bool {
         self.session.is_at_key_limit()
     }
 
     /// The `close_notify` alert, or `None` if earlier records are unsent.
-    pub(in crate::server::shard) fn last_records(&mut self) -> Option<Vec<u8>> {
+    pub(super) fn last_records(&mut self) -> Option<Vec<u8>> {
         let mut records = Vec::new();
         self.session.end(&mut records);
         self.ciphertext.is_empty().then_some(records)
