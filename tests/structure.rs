@@ -1,4 +1,4 @@
-//! Enforces four rules within the modules: functions fit on a screen, files do not import each other in a circle, the
+//! Enforces four rules within the modules: functions fit on a screen, no files or folders import each other in a circle, the
 //! replica keeps its state in private fields, and only `datadir` rearranges the data directory.
 //!
 //! The checks read the text as `cargo fmt` lays it out.
@@ -9,6 +9,9 @@ use std::path::Path;
 
 /// The maximum number of lines of a function, from `fn` to the closing brace. There are no exceptions.
 const FUNCTION_LINES_MAX: usize = 80;
+
+/// The only import that may close a circle. All HTTP handlers share one `Context`, which holds the console's state.
+const BACKWARD_IMPORT: [&str; 2] = ["http::context", "http::console::state"];
 
 /// A module's path, as in `["storage", "log"]`.
 type Module = Vec<String>;
@@ -81,6 +84,13 @@ fn imports(text: &str) -> Vec<String> {
     trees.flat_map(|rest| expand(rest.split(';').next().unwrap_or_default())).collect()
 }
 
+/// The paths that a file spells out before its unit tests, as in `super::a::b()`.
+fn inline_paths(text: &str) -> Vec<&str> {
+    let code = text.lines().take_while(|line| *line != "mod tests {").filter_map(|line| line.split("//").next());
+    let words = code.flat_map(|line| line.split(|letter: char| !letter.is_alphanumeric() && !"_:".contains(letter)));
+    words.filter(|word| (word.starts_with("crate::") || word.starts_with("super::")) && !word.ends_with(':')).collect()
+}
+
 /// Finds the file that defines the item that `module` imports as `path`. Follows re-exports. Returns `None` if the item
 /// is from another crate.
 fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -> Option<Module> {
@@ -104,34 +114,60 @@ fn resolve(all: &BTreeMap<Module, Vec<String>>, module: &[String], path: &str) -
     Some(found)
 }
 
-/// Returns the modules that are part of an import cycle. Imports between a module and its own submodules do not count.
-fn in_circles(all: &BTreeMap<Module, Vec<String>>) -> Vec<String> {
-    let used_by = |module: &Module| -> Vec<Module> {
-        let used = all[module].iter().filter_map(|path| resolve(all, module, path));
-        used.filter(|other| !other.starts_with(module) && !module.starts_with(other)).collect()
-    };
-    let edges: BTreeMap<_, _> = all.keys().map(|module| (module, used_by(module))).collect();
-    let reaches_itself = |start: &&Module| {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![*start]);
-        while let Some(module) = next.pop() {
-            next.extend(edges.get(module).into_iter().flatten().filter(|other| seen.insert(*other)));
+/// Returns the imports that are part of a circle.
+///
+/// An import connects the two modules at which the paths part: if `a::b::c` uses `a::d::e`, then `a::b` uses `a::d`.
+/// So a folder counts as a whole. Imports between a module and its own submodules do not count.
+fn in_circles(sources: &BTreeMap<Module, String>) -> Vec<String> {
+    let all: BTreeMap<_, _> = sources.iter().map(|(module, text)| (module.clone(), imports(text))).collect();
+    let mut edges: BTreeMap<Module, BTreeMap<Module, String>> = BTreeMap::new();
+    for (module, text) in sources {
+        let paths = all[module].iter().map(String::as_str).chain(inline_paths(text));
+        for used in paths.filter_map(|path| resolve(&all, module, path)) {
+            let Some(fork) = module.iter().zip(&used).position(|(own, other)| own != other) else { continue };
+            let import = [module.join("::"), used.join("::")];
+            if import != BACKWARD_IMPORT {
+                edges
+                    .entry(module[..=fork].to_vec())
+                    .or_default()
+                    .insert(used[..=fork].to_vec(), import.join(" uses "));
+            }
         }
-        seen.contains(start)
+    }
+    let reaches = |start: &Module, goal: &Module| {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
+        while let Some(module) = next.pop() {
+            next.extend(edges.get(module).into_iter().flat_map(BTreeMap::keys).filter(|other| seen.insert(*other)));
+        }
+        seen.contains(goal)
     };
-    all.keys().filter(reaches_itself).map(|module| module.join("::")).collect()
+    let circular = edges.iter().flat_map(|(module, used)| used.iter().filter(move |(used, _)| reaches(used, module)));
+    circular.map(|(_, import)| import.clone()).collect()
 }
 
 #[test]
-fn files_do_not_import_each_other_in_a_circle() {
-    let parse = |module: &str, text: &str| (module.split("::").map(str::to_owned).collect(), imports(text));
-    let sample =
-        [parse("m", "\npub use b::B;"), parse("m::a", "\nuse super::{B, c::C};"), parse("m::b", "\nuse crate::m::a;")];
-    assert_eq!(in_circles(&sample.into()), ["m::a", "m::b"]);
+fn circles_are_found_between_files_and_between_folders() {
+    let circles = |files: &[(&str, &str)]| {
+        let parse = |(name, text): &(&str, &str)| (name.split("::").map(str::to_owned).collect(), format!("\n{text}"));
+        in_circles(&files.iter().map(parse).collect())
+    };
+    let files = [("m", "pub use b::B;"), ("m::a", "use super::{B, c::C};"), ("m::b", "use crate::m::a;")];
+    assert_eq!(circles(&files), ["m::a uses m::b", "m::b uses m::a"]);
 
+    // No single file is in a circle here.
+    let folders =
+        |last| [("a", ""), ("a::w", "use crate::b::y::Y;"), ("a::x", ""), ("b", ""), ("b::y", ""), ("b::z", last)];
+    for back in ["use crate::a::x::X;", "struct Z(super::super::a::x::X);"] {
+        assert_eq!(circles(&folders(back)), ["a::w uses b::y", "b::z uses a::x"]);
+    }
+    assert!(circles(&folders("use super::{B, y::Y}; // See crate::a::x.")).is_empty());
+}
+
+#[test]
+fn files_and_folders_do_not_import_each_other_in_a_circle() {
     let is_test = |module: &Module| module.iter().any(|name| name == "tests" || name == "simulation");
-    let product = sources().into_iter().filter(|(module, _)| !is_test(module));
-    let found = in_circles(&product.map(|(module, text)| (module, imports(&text))).collect());
-    assert!(found.is_empty(), "move what these files share into a file of its own: {found:#?}");
+    let found = in_circles(&sources().into_iter().filter(|(module, _)| !is_test(module)).collect());
+    assert!(found.is_empty(), "move what these modules share into a file below both: {found:#?}");
 }
 
 /// The names of the structs in `text` that have a field which is neither private nor part of the public interface.

@@ -12,7 +12,7 @@ use zoo_runtime::server::options::{ClientNames, Options, TlsOptions};
 
 use super::credentials::Monitors;
 use super::error::{ConfigError, ErrorKind};
-use super::key::{Protection, declare, key};
+use super::key::{declare, key};
 use super::listen::SECURE_PORT;
 use super::settings::{Setting, Settings};
 
@@ -27,7 +27,7 @@ declare! {
     UNIFIED = key("client.portUnification").or("false").access();
     // Apache's server has no limit by default. But too many handshakes slow each other down until they time out.
     HANDSHAKES = key("netty.server.outstandingHandshake.limit").or("4096");
-    NAMES = key("ssl.hostnameVerification").or("true").protects(Protection::Switch(true));
+    NAMES = super::tls::NAMES;
     CLIENT_NAMES = key("ssl.clientHostnameVerification").switch(true);
     REVERSE_LOOKUP = key("ssl.allowReverseDnsLookup").or("false").access();
 }

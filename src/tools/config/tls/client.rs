@@ -9,10 +9,10 @@ use std::path::Path;
 
 use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
 
+use super::keys::NAMES;
 use super::stores::{self, Purpose, StoreType};
 use super::{CLIENT, StoreSettings, protocols, suites};
 use crate::config::key::{Key, key};
-use crate::config::security::NAMES;
 use crate::config::settings::{Setting, Settings};
 use crate::config::{ConfigError, ErrorKind, Location, properties};
 

@@ -3,6 +3,9 @@
 use super::store::StoreKeys;
 use crate::config::key::{Flag, Key, Protection, key};
 
+/// The client port and the built-in clients both read this key.
+pub(in crate::config) const NAMES: Key = key("ssl.hostnameVerification").or("true").protects(Protection::Switch(true));
+
 /// The keys that select protocol versions and cipher suites.
 #[derive(Clone, Copy)]
 pub(in crate::config) struct VersionKeys {

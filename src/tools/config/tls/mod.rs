@@ -20,7 +20,7 @@ use keys::{
     ADMIN_CRL, ADMIN_KEY_STORE, ADMIN_TRUST_STORE, METRICS_KEY_STORE, METRICS_NEED, METRICS_TRUST_STORE,
     METRICS_VERSIONS, METRICS_WANT, PortKeys, QUORUM,
 };
-pub(super) use keys::{CLIENT, keys};
+pub(super) use keys::{CLIENT, NAMES, keys};
 use reload::Reloader;
 pub(super) use source::OwnHosts;
 use source::{Port, Source};
