@@ -131,7 +131,7 @@ impl Shard {
             memory: Rc::new(MemoryUsage::new(&options, shared.clone())),
             turn: Turn::default(),
             stats: ShardStats::default(),
-            sampler: Sampler::new(options.is_monitored, options.hash_seed ^ u64::from(number), clock.now()),
+            sampler: Sampler::new(options.hash_seed ^ u64::from(number), clock.now()),
             options,
             shared,
             clock,

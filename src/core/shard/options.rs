@@ -71,8 +71,6 @@ pub struct Options {
     pub unsent_pause_bytes: usize,
     /// How long one connection or job may occupy the shard.
     pub time_slice: Duration,
-    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
-    pub is_monitored: bool,
 }
 
 impl Options {
@@ -127,7 +125,6 @@ impl Default for Options {
             unsent_pause_bytes: 1 << 20,
             // Thousands of short requests fit into a slice, so the polls between the slices cost little.
             time_slice: Duration::from_millis(1),
-            is_monitored: false,
         }
     }
 }

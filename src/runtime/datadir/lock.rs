@@ -19,7 +19,6 @@ use crate::rt::disk::{self, FolderLock, LOCK_FILE, Ring};
 use crate::rt::faulty::{Fault, FaultyDisk};
 use crate::rt::inbox::Doorbell;
 use crate::rt::read_only::ReadOnlyFolder;
-use crate::rt::tmpfs::Tmpfs;
 use crate::rt::{files, owner};
 
 /// What a server does about missing folders and data. The defaults are Apache's.
@@ -181,7 +180,7 @@ impl Locked<'_> {
             Some(fault) => Box::new(FaultyDisk::new(ring, *fault)),
             None => Box::new(ring),
         };
-        Ok(Folder { disk: Tmpfs::guard(disk, &layout.log, &layout.snapshots), doorbell, is_direct })
+        Ok(Folder { disk, doorbell, is_direct })
     }
 
     /// Prepares a command other than a start, and returns the survey. An interrupted import may have left a half of the

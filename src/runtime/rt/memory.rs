@@ -3,11 +3,8 @@
 //! Limits come from the machine, from each control group (version 1 or 2) that contains the process, and from the
 //! process itself (`ulimit -v` and `ulimit -d`). The lowest limit applies. A server that exceeds it is killed by the
 //! kernel, or exits because an allocation fails.
-//!
-//! Files on tmpfs count towards the limits of the machine and the control groups, although no process has them mapped.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::limits::{self, Limit};
@@ -46,8 +43,6 @@ pub struct Memory {
     groups: Vec<PathBuf>,
     address_space: u64,
     data: u64,
-    /// The server's folders that are on tmpfs.
-    folders: Vec<PathBuf>,
 }
 
 impl Memory {
@@ -63,44 +58,23 @@ impl Memory {
             folders.iter().flat_map(|folder| ["memory.max", "memory.limit_in_bytes"].map(|name| folder.join(name)));
         let soft = |limit: std::io::Result<Limit>| limit.map_or(u64::MAX, |limit| limit.soft);
         let (address_space, data) = (soft(limits::address_space()), soft(limits::data()));
-        Self { machine, groups: files.filter(|file| file.exists()).collect(), address_space, data, folders: Vec::new() }
-    }
-
-    /// Counts the files in `folders` as used memory, if they are on tmpfs.
-    #[must_use]
-    pub fn with_folders(mut self, folders: [&Path; 2]) -> Self {
-        self.folders = folders.into_iter().filter(|folder| is_in_memory(folder)).map(Path::to_owned).collect();
-        self.folders.dedup();
-        self
+        Self { machine, groups: files.filter(|file| file.exists()).collect(), address_space, data }
     }
 
     /// Reports how close the process is to running out of memory. Resident memory, address space and data memory (heap
     /// plus stacks) each have their own limit. The result describes whichever of the three has the fewest bytes left.
     /// Each call reads a few small files.
+    ///
+    /// Without /proc, no memory counts as used.
     pub fn usage(&self) -> Usage {
-        let [resident, others @ ..] = self.kinds();
+        let [all, resident, shared, _, _, data] = sizes().unwrap_or_default();
+        let unused = self.unused_reservation();
+        let resident = Usage { used: resident.saturating_sub(shared), limit: self.resident_max() };
+        let others = [
+            Usage { used: all.saturating_sub(unused), limit: self.address_space },
+            Usage { used: data.saturating_sub(unused), limit: self.data },
+        ];
         others.into_iter().fold(resident, |least, kind| if kind.left() < least.left() { kind } else { least })
-    }
-
-    /// The usage of the memory that files on tmpfs take.
-    pub(super) fn resident_usage(&self) -> Usage {
-        self.kinds()[0]
-    }
-
-    fn kinds(&self) -> [Usage; 3] {
-        let (own, all, data) = match sizes() {
-            Some([all, resident, shared, _, _, data]) => {
-                let unused = self.unused_reservation();
-                (resident.saturating_sub(shared), all.saturating_sub(unused), data.saturating_sub(unused))
-            }
-            None => self.estimated_sizes(),
-        };
-        let files: u64 = self.folders.iter().map(|folder| allocated_bytes(folder)).sum();
-        [
-            Usage { used: own + files, limit: self.resident_max() },
-            Usage { used: all, limit: self.address_space },
-            Usage { used: data, limit: self.data },
-        ]
     }
 
     /// The address space that the allocator keeps for later allocations. Zero if no limit counts it.
@@ -111,21 +85,6 @@ impl Memory {
         allocator::sizes().map_or(0, |heap| heap.reserved.saturating_sub(heap.committed))
     }
 
-    /// Estimates the resident memory, the address space and the data memory without /proc.
-    fn estimated_sizes(&self) -> (u64, u64, u64) {
-        // SAFETY: an all-zero struct is valid, and the call writes at most its size.
-        let peak_kib = unsafe {
-            let mut usage: libc::rusage = std::mem::zeroed();
-            libc::getrusage(libc::RUSAGE_SELF, &raw mut usage);
-            usage.ru_maxrss
-        };
-        // Both figures are upper bounds: the peak never falls, and the heap has pages that were never touched.
-        let peak = peak_kib.unsigned_abs() << 10;
-        let heap = allocator::sizes().map(|heap| heap.committed).or_else(heap_bytes).unwrap_or(peak);
-        // Leave a quarter of the address space for code and stacks.
-        (peak.min(heap), heap + self.address_space / 4, heap)
-    }
-
     fn resident_max(&self) -> u64 {
         self.groups.iter().filter_map(|file| read_limit(file)).fold(self.machine, u64::min)
     }
@@ -134,37 +93,6 @@ impl Memory {
     pub fn limit(&self) -> u64 {
         self.resident_max().min(self.address_space).min(self.data)
     }
-}
-
-/// The memory that the C library's allocator has obtained from the kernel, if it reports that.
-fn heap_bytes() -> Option<u64> {
-    #[cfg(target_env = "gnu")]
-    {
-        // glibc has `mallinfo2` only since 2.33, and a release must also run on 2.28. The older `mallinfo` wraps at 4 GiB.
-        type Function = unsafe extern "C" fn() -> libc::mallinfo2;
-        // SAFETY: the name ends with NUL, and malloc.h declares it with this signature. A null pointer becomes `None`.
-        // The call takes no pointers and does its own locking.
-        let heap = unsafe {
-            let symbol = libc::dlsym(libc::RTLD_DEFAULT, c"mallinfo2".as_ptr());
-            std::mem::transmute::<*mut libc::c_void, Option<Function>>(symbol)?()
-        };
-        Some((heap.arena + heap.hblkhd) as u64)
-    }
-    #[cfg(not(target_env = "gnu"))]
-    None
-}
-
-/// Whether `folder` is on a file system that keeps its files in memory: tmpfs or ramfs.
-pub(super) fn is_in_memory(folder: &Path) -> bool {
-    const RAMFS_MAGIC: libc::c_long = 0x8584_58f6;
-    let Ok(folder) = fs::File::open(folder) else { return false };
-    rustix::fs::fstatfs(folder).is_ok_and(|found| matches!(found.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC))
-}
-
-/// The space that the files in `folder` occupy, including preallocated blocks.
-fn allocated_bytes(folder: &Path) -> u64 {
-    let files = fs::read_dir(folder).into_iter().flatten().flatten();
-    files.filter_map(|file| file.metadata().ok()).map(|file| file.blocks() * 512).sum()
 }
 
 pub(super) fn sysconf(name: libc::c_int) -> Option<u64> {
@@ -179,8 +107,8 @@ fn pages_to_bytes(pages: Option<u64>) -> Option<u64> {
 /// The resident memory that holds no allocated block, in bytes. Zero without a registered allocator.
 pub(crate) fn reusable() -> u64 {
     // Resident pages include the holes in huge pages, and exclude the untouched ends of large blocks.
-    let own = sizes().map(|[_, resident, shared, ..]| resident.saturating_sub(shared));
-    allocator::sizes().map_or(0, |heap| own.unwrap_or(heap.committed).saturating_sub(heap.allocated))
+    let own = sizes().map_or(0, |[_, resident, shared, ..]| resident.saturating_sub(shared));
+    allocator::sizes().map_or(0, |heap| own.saturating_sub(heap.allocated))
 }
 
 /// The resident set size in bytes.

@@ -26,7 +26,6 @@
 //! | [`archive_folder`] | a directory as the store of an archive |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
-//! | [`tmpfs`] | keeps a data folder on tmpfs within the memory limit |
 //! | [`faulty`] | disk fault injection |
 //! | [`limits`], [`cgroup`], [`memory`] | the machine's capabilities and resource limits |
 //! | [`allocator`] | measures the heap, and returns its free memory to the kernel |
@@ -70,5 +69,4 @@ mod selftest;
 pub mod signal;
 pub mod socket;
 pub mod temp_dir;
-pub mod tmpfs;
 pub mod workers;

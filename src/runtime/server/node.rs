@@ -30,7 +30,7 @@ use crate::rt::backend::BackendError;
 use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, HeldPort, Listener};
-use crate::rt::memory::Memory;
+use crate::rt::memory::{self, Memory};
 use crate::rt::{clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
@@ -232,7 +232,13 @@ fn take_member_parts(
     Some(MemberParts { replica, wiring, config_store })
 }
 
-fn raise_open_files() {
+fn prepare_limits() {
+    if memory::resident().is_none() {
+        tracing::warn!(
+            target: "server",
+            "cannot read /proc/self/statm, so the server cannot guard its memory and may be killed at its limit; mount /proc"
+        );
+    }
     if let Err(error) = limits::raise_open_files() {
         tracing::warn!(
             target: "server",
@@ -432,7 +438,7 @@ impl Server {
     /// Like [`Server::start`], but `hosting` says whether the server has its own process or is embedded in another
     /// program.
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
-        raise_open_files();
+        prepare_limits();
         align_lengths(&mut options);
         let data_dir = options.data_dir();
         let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
@@ -466,7 +472,7 @@ impl Server {
         for limit in &options.shard.core.limits {
             shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
         }
-        let memory = Memory::find().with_folders([&options.log_folder, &options.snapshot_folder]);
+        let memory = Memory::find();
         shared.listings.fit_into(memory.usage());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
@@ -494,7 +500,6 @@ impl Server {
             disk_activity,
             sync_warning: options.sync_warning,
             memory,
-            is_monitored: options.shard.is_monitored(),
             audit: options.audit.take(),
             archiver: archiver.clone(),
         };

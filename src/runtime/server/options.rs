@@ -122,7 +122,6 @@ impl Options {
                 sasl: None,
                 tls: None,
                 whitelist: admin::Whitelist::parse(None, false),
-                is_inspected: false,
                 info: Arc::new(info),
             },
             replica: replica::Options {
@@ -347,17 +346,8 @@ pub struct ShardOptions {
     pub tls: Option<TlsOptions>,
     /// The allowed four-letter commands.
     pub whitelist: admin::four_letter::Whitelist,
-    /// Whether an HTTP interface is enabled. If so, it can query the shards for metrics.
-    pub is_inspected: bool,
     /// Information for `conf`, `envi` and other commands.
     pub info: Arc<ServerInfo>,
-}
-
-impl ShardOptions {
-    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
-    pub fn is_monitored(&self) -> bool {
-        self.is_inspected || self.whitelist.allows(admin::FourLetterCommand::Mntr)
-    }
 }
 
 /// SASL for clients.

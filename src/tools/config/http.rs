@@ -177,7 +177,7 @@ mod tests {
         let http = config(&[]).unwrap().http;
         assert_eq!(Listen::from(http.admin.unwrap().address).to_string(), "*:8080");
         assert_eq!((http.metrics, http.command_path.as_str(), http.idle_timeout.as_secs()), (None, "/commands", 30));
-        assert!(!config(&[("admin.enableServer", "false")]).unwrap().server.shard.is_inspected);
+        assert!(config(&[("admin.enableServer", "false")]).unwrap().http.admin.is_none());
         let http = config(&[("metricsProvider.className", PROMETHEUS_PROVIDER)]).unwrap().http;
         assert_eq!(Listen::from(http.metrics.unwrap()).to_string(), "*:7000");
     }

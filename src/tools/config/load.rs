@@ -266,7 +266,6 @@ fn assemble(
     access::read(settings, &mut server)?;
     let mut http = http::read(settings, &mut monitors, &folders, &server)?;
     disclosure::disclose(file, settings, &mut http.commands);
-    server.shard.is_inspected = http.admin.is_some() || http.metrics.is_some() || http.secure_metrics.is_some();
     let audit = AuditConfig::read(settings)?;
     let archive = backup::read(settings, &folders, &mut server)?;
     cores::read(settings, machine, &folders.data_log_dir, &mut server)?;

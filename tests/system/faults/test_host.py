@@ -65,7 +65,7 @@ def test_cpu_quota(cgroup):
 @pytest.mark.mounts
 @pytest.mark.parametrize("launch", [ONLY_PIDS, NO_PROC, NO_SYS, NO_PROC + NO_SYS], ids=["only_pids", "proc", "sys", "both"])
 def test_hidden_proc_and_sys(start_server, launch):
-    """With /proc, /sys or both hidden, it serves on IPv4 and IPv6, answers every kind of query, and logs no warning."""
+    """With /proc, /sys or both hidden, it serves on IPv4 and IPv6, answers every kind of query, and warns only about its memory."""
     server = start_server(admin_keys() | NO_DISK_WARNINGS | {"clientPortAddress": None}, launch=launch)
     serves_and_keeps(server)
     if os.path.exists("/proc/net/if_inet6") and "0" * 31 + "1" in open("/proc/net/if_inet6").read():
@@ -75,4 +75,6 @@ def test_hidden_proc_and_sys(start_server, launch):
     assert environment["host.name"] == socket.gethostname() and environment["os.memory.max"] != "0MB"
     for path in ("/metrics", "/commands/monitor", "/commands/dump", "/console/api/overview", "/health/ready"):
         assert fetch(server, path).status == 200, path
-    assert "WARN" not in server.log() and "ERROR" not in server.log()
+    warnings = [line for line in server.log().splitlines() if "WARN" in line or "ERROR" in line]
+    assert all("cannot guard its memory" in line for line in warnings), warnings
+    assert bool(warnings) == (launch in (NO_PROC, NO_PROC + NO_SYS))

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from tests.system.faults.helpers import GIB, MIB, NO_PROC, ONLY_PIDS, limit
+from tests.system.faults.helpers import GIB, MIB, ONLY_PIDS, limit
 from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client, Gone
 from tests.system.lib.frames import OPEN, Op, create_body, i32, path_watch, set_watches_body
 from tests.system.lib.wait import wait_for
@@ -70,46 +70,9 @@ def test_address_space_too_small_to_start(new_server):
 
 @pytest.mark.cgroups
 @pytest.mark.mounts
-@pytest.mark.parametrize(
-    "hidden",
-    [
-        ONLY_PIDS,
-        # A container sees its own limit at the top of /sys/fs/cgroup.
-        pytest.param(
-            [*NO_PROC, "--mount", "tmpfs", "", "/sys/fs/cgroup", "--write", "/sys/fs/cgroup/memory.max", str(256 * MIB)],
-            marks=pytest.mark.full,
-        ),
-    ],
-    ids=["only_pids", "container"],
-)
-def test_memory_limit_with_hidden_proc(start_server, cgroup, hidden):
-    """Without /proc/meminfo, and without any /proc, creates are rejected before the kernel kills the server."""
-    assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB) + hidden)) > 200
-
-
-@pytest.mark.full
-@pytest.mark.mounts
-def test_address_space_with_hidden_proc(start_server):
-    refuses_and_resumes(start_server(CONFIG, launch=NO_PROC + limit("AS", 768 * MIB)))
-
-
-@pytest.mark.cgroups
-@pytest.mark.mounts
-def test_data_on_tmpfs_counts_as_memory(start_server, mount, cgroup):
-    """256 MiB and a larger tmpfs: neither new data nor overwrites get the server killed, and it restarts with its data."""
-    keys = {"tickTime": 200, "maxSessionTimeout": CONFIG["maxSessionTimeout"]}
-    disk = mount("tmpfs", 2048)
-    server = start_server(keys | {"dataDir": f"{disk}/data"}, launch=cgroup(256 * MIB))
-    client = Client(server)
-    assert (count := fill_memory(client)) > 60
-    overwrites = [client.set("/n0", bytes(500_000)).err for _ in range(600)]
-    assert set(overwrites) <= {OK, SYSTEM_ERROR}
-    assert len(client.get(f"/n{count - 1}").data) == 500_000
-    server.kill()
-    server.start()
-    with Client(server) as client:
-        assert len(client.get(f"/n{count - 1}").data) == 500_000
-    print(f"memory: 256 MiB with data on tmpfs took {count} znodes of 500 KB and {overwrites.count(0)} overwrites")
+def test_memory_limit_with_hidden_proc(start_server, cgroup):
+    """Without /proc/meminfo, creates are rejected before the kernel kills the server."""
+    assert refuses_and_resumes(start_server(CONFIG, launch=cgroup(256 * MIB) + ONLY_PIDS)) > 200
 
 
 def test_watches_without_end(start_server):

@@ -174,9 +174,7 @@ impl Shard {
         let Some(connection) = self.connections.live(id).filter(|own| own.queue.is_ready_next()) else { return false };
         match connection.queue.pop() {
             Some(Queued::Read { xid, op, body, promised, received }) => {
-                if self.options.is_monitored {
-                    self.stats.reads.waited(now.since(received));
-                }
+                self.stats.reads.waited(now.since(received));
                 self.answer_queued_read(id.slot, RequestHeader { xid, op }, &body, promised, received, now);
             }
             Some(Queued::Response { header, frame, received }) => {

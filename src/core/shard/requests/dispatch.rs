@@ -138,7 +138,7 @@ impl Shard {
             read::Begun::Answered(outcome) => outcome,
             read::Begun::Unfinished(unfinished) => return Err(unfinished),
         };
-        if self.options.is_monitored && outcome.err == ErrorCode::OK {
+        if outcome.err == ErrorCode::OK {
             self.stats.reads.answered(header.op, body, &out[start..]);
         }
         let len = out.len() - start;

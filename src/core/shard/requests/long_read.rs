@@ -200,7 +200,7 @@ impl Shard {
         let mut read = self.long_reads.reads.remove(index).expect("the read has just run");
         self.long_reads.announce();
         let (slot, zxid) = (read.connection.slot, read.version(&self.version).zxid());
-        if self.options.is_monitored && outcome.err == ErrorCode::OK {
+        if outcome.err == ErrorCode::OK {
             self.stats.reads.answered(read.header.op, read.body.bytes(self.connections[slot].input.rest()), &frame);
         }
         let body = read.body.bytes(self.connections[slot].input.rest());

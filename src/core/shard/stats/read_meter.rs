@@ -1,5 +1,4 @@
-//! The read metrics that are reported only by `mntr` and the HTTP interfaces. A shard records them only if `mntr` or an
-//! HTTP interface is enabled.
+//! The read metrics that are reported only by `mntr` and the HTTP interfaces.
 
 use std::time::Duration;
 

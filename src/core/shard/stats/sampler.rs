@@ -69,9 +69,9 @@ const fn weight(bytes: usize) -> usize {
 }
 
 impl Sampler {
-    pub(crate) fn new(is_on: bool, seed: u64, now: Instant) -> Self {
-        let (countdown, random) = (if is_on { 0 } else { i64::MAX }, Random::new(seed));
-        Self { countdown, interval: 1.0, random, samples: Vec::new(), since: now, earlier: VecDeque::new() }
+    pub(crate) fn new(seed: u64, now: Instant) -> Self {
+        let random = Random::new(seed);
+        Self { countdown: 0, interval: 1.0, random, samples: Vec::new(), since: now, earlier: VecDeque::new() }
     }
 
     /// Counts `times` requests of this size. If the result is true, the caller must [record](Self::record) one of them.
@@ -144,7 +144,7 @@ mod tests {
         let mut clients = Clients::new(usize::MAX, Arc::default());
         let [small, large] = [1, 2].map(|host| clients.of_address([10, 0, 0, host].into(), Instant(0)));
         for (per_second, error_max) in [(10, 0.0), (1000, 0.1), (50_000, 0.1)] {
-            let (mut sampler, mut now) = (Sampler::new(true, 7, Instant(0)), Instant(0));
+            let (mut sampler, mut now) = (Sampler::new(7, Instant(0)), Instant(0));
             for _ in 0..70 {
                 // A fixed pattern: every tenth request is large.
                 for number in 0..per_second {

@@ -17,7 +17,7 @@ const CHILDREN: usize = 200;
 const EVERYTHING: Details = Details { with_stat: true, with_data: true };
 
 fn sliced() -> Options {
-    Options { read_bytes_at_once: 320, time_slice: Duration::ZERO, is_monitored: true, ..Options::default() }
+    Options { read_bytes_at_once: 320, time_slice: Duration::ZERO, ..Options::default() }
 }
 
 fn watching(path: &str) -> PathWatchRequest<'_> {

@@ -1,5 +1,4 @@
-//! Measures the write path. Except for the `Stopwatch`, that happens only if `mntr` or an HTTP interface is enabled, because nothing
-//! else reports these metrics.
+//! Measures the write path.
 //!
 //! The replica's event loop (`replica_loop`) updates the metrics once per turn or batch. The loop reuses timestamps
 //! that it already has, so the metrics need no extra clock reads.

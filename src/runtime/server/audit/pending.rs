@@ -56,7 +56,8 @@ impl Audited {
 impl Request {
     fn bytes(&self) -> usize {
         let of_audited = |audited: &Audited| {
-            let operations = audited.operations.iter().map(|operation| size_of::<Operation>() + operation.heap_bytes());
+            let operations =
+                audited.operations.iter().map(|operation| size_of::<Operation>() + operation.owned_bytes());
             audited.sender.first.users.len() + operations.sum::<usize>()
         };
         size_of::<Self>() + self.audited.as_ref().map_or(0, of_audited)

@@ -23,7 +23,7 @@ impl Record {
     /// The memory that the record occupies, in bytes, including its heap allocations.
     pub(super) fn bytes(&self) -> usize {
         let client = if let Actor::Client(client) = &self.actor { client.users.len() } else { 0 };
-        size_of::<Self>() + client + self.operation.heap_bytes()
+        size_of::<Self>() + client + self.operation.owned_bytes()
     }
 }
 
@@ -100,7 +100,7 @@ impl Operation {
         if let Self::SetAcl(Some((_, acl))) = self { Some(acl) } else { None }
     }
 
-    pub(super) fn heap_bytes(&self) -> usize {
+    pub(super) fn owned_bytes(&self) -> usize {
         self.path().map_or(0, str::len) + self.acl().map_or(0, |acl| acl.as_bytes().len())
     }
 }

@@ -61,8 +61,6 @@ pub(super) struct Wiring {
     pub(super) disk_activity: Arc<DiskActivity>,
     pub(super) sync_warning: Duration,
     pub(super) memory: Memory,
-    /// Whether to collect the metrics that only `mntr` and the HTTP interfaces report.
-    pub(super) is_monitored: bool,
     /// The queue of the audit log, if it is enabled.
     pub(super) audit: Option<Arc<audit::Queue>>,
     pub(super) archiver: Option<Arc<Exchange>>,
@@ -184,7 +182,7 @@ impl EventLoop {
             shards: wiring.shards,
             log: wiring.log,
             stopwatch: Stopwatch::new(&wiring.recovery, replica.published_version().zxid(), started),
-            meters: wiring.is_monitored.then(Meters::default),
+            meters: Meters::default(),
             recorder: wiring.audit.map(|queue| Recorder::new(queue, Now { instant: started, wall: clock::wall() })),
             peers,
             client_ports,
@@ -225,9 +223,7 @@ impl EventLoop {
         let timer = self.replica.next_timer().filter(|_| has_timers);
         let due = timer.into_iter().chain(self.next_reclaim).fold(self.next_tick, Instant::min);
         let done = clock::now();
-        if let Some(meters) = &mut self.output.meters {
-            meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
-        }
+        self.output.meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
         // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
         // tasks.
         let has_yielded = self.run_budget.charge(done.since(self.woken)).await;
@@ -265,7 +261,7 @@ impl EventLoop {
             ToReplicaInbox::Log(LogMessage::Report(report)) => {
                 self.output.stopwatch.on_report(&report, now.instant);
                 if let Report::Durable { through, took } = report {
-                    self.output.measure(|meters| meters.durable(through, took, now.instant));
+                    self.output.meters.durable(through, took, now.instant);
                 }
                 self.replica.handle(now, Event::Log(report));
             }
@@ -380,7 +376,7 @@ impl EventLoop {
     /// Lets the replica start its next batch, and performs the actions of this turn.
     async fn end_turn(&mut self) {
         let handled = clock::now();
-        self.output.measure(|meters| meters.handled(handled));
+        self.output.meters.handled(handled);
         self.replica.end_turn(Now { instant: handled, wall: clock::wall() });
         if let Some(peers) = &self.output.peers {
             peers.pause_between_reads(self.replica.read_pause());

@@ -34,7 +34,7 @@ pub(super) struct Output {
     pub(super) log: Sender<LogCommand>,
     pub(super) queries: Queries,
     pub(super) stopwatch: Stopwatch,
-    pub(super) meters: Option<Meters>,
+    pub(super) meters: Meters,
     pub(super) recorder: Option<Recorder>,
     pub(super) peers: Option<Peers>,
     pub(super) client_ports: Option<ClientPorts>,
@@ -86,9 +86,9 @@ impl Output {
                     match &command {
                         Command::Append(batch) => {
                             self.idle_shards.note_logged(batch.records_len());
-                            self.measure(|meters| meters.appended(batch));
+                            self.meters.appended(batch);
                         }
-                        Command::Truncate { .. } | Command::Install { .. } => self.measure(Meters::log_replaced),
+                        Command::Truncate { .. } | Command::Install { .. } => self.meters.log_replaced(),
                         _ => {}
                     }
                     let _ = self.log.send(LogCommand::Core(command)).await;
@@ -127,7 +127,7 @@ impl Output {
                     self.announce(&sub_batch.version);
                 }
                 if shard + 1 == self.shards.len() {
-                    self.measure(|meters| meters.published(published));
+                    self.meters.published(published);
                     self.audit(|audit| audit.published(published));
                 }
             }
@@ -160,12 +160,12 @@ impl Output {
         }
         self.add_send_queues(&mut result);
         match query.kind {
-            QueryKind::ResetStats => self.measure(|meters| {
-                meters.add_to(&mut result);
-                meters.reset(recorded(&result));
-            }),
+            QueryKind::ResetStats => {
+                self.meters.add_to(&mut result);
+                self.meters.reset(recorded(&result));
+            }
             QueryKind::Stats => {
-                self.measure(|meters| meters.add_to(&mut result));
+                self.meters.add_to(&mut result);
                 self.audit(|audit| result.replica.metrics.merge(&audit.metrics()));
             }
             _ => {}
@@ -194,12 +194,6 @@ impl Output {
         }
         *self.shared.configuration.lock().unwrap_or_else(PoisonError::into_inner) = Some(committed.clone());
         let _ = self.log.send(LogCommand::Configure(configurations)).await;
-    }
-
-    pub(super) fn measure(&mut self, record: impl FnOnce(&mut Meters)) {
-        if let Some(meters) = &mut self.meters {
-            record(meters);
-        }
     }
 
     pub(super) fn audit(&mut self, record: impl FnOnce(&mut Recorder)) {

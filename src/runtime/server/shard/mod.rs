@@ -251,11 +251,10 @@ pub(super) async fn run(
     (own_inbox, inbox): (Sender<ToShardInbox>, Receiver<ToShardInbox>),
     to_replica: Sender<ToReplicaInbox>,
 ) {
-    let core = zoo_core::shard::Options { is_monitored: options.is_monitored(), ..options.core.clone() };
     let leased = Arc::clone(&shared.core);
     set_lease(Box::new(move |now| leased.lease.poll(now)));
     let host = Rc::new(Host {
-        shard: RefCell::new(Shard::new(number, core, shared.core.clone(), Rc::new(SystemClock), start)),
+        shard: RefCell::new(Shard::new(number, options.core.clone(), shared.core.clone(), Rc::new(SystemClock), start)),
         number,
         options,
         shared,
