@@ -40,7 +40,7 @@ for script in zookeeper-env.sh java.env; do
     [[ -r $ZOOCFGDIR/$script || $1 != *start* ]] || fail "cannot read $ZOOCFGDIR/$script; let the server's user read it"
     . "$ZOOCFGDIR/$script"
 done
-# The server would otherwise read both files again, and it understands only plain assignments.
+# The server would otherwise run both files again.
 export ZOO_SOURCED_DIR=$ZOOCFGDIR
 # Java itself reads the variables with JAVA in their names, in this order. So does the server, but not the shell.
 export SERVER_JVMFLAGS JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS KAFKA_OPTS EXTRA_ARGS

@@ -31,7 +31,8 @@
 //! | [`allocator`] | measures the heap, and returns its free memory to the kernel |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
 //! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
-//! | [`process_group`] | child processes that end with their owner |
+//! | [`child`], [`process_group`] | child processes that end with their owner |
+//! | [`script`], [`script_user`] | runs an operator's script; chooses its user |
 //! | [`clock`], [`signal`] | the time; termination signals |
 
 pub mod allocator;
@@ -39,6 +40,7 @@ pub mod archive_folder;
 pub mod backend;
 mod bell;
 pub mod cgroup;
+pub mod child;
 pub mod clock;
 pub mod disk;
 pub mod exchange;
@@ -64,6 +66,8 @@ pub mod read_only;
 pub mod resolver;
 mod run_queue;
 pub mod scratch;
+pub mod script;
+pub mod script_user;
 mod seccomp;
 mod selftest;
 pub mod signal;

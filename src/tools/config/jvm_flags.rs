@@ -9,15 +9,15 @@
 
 use std::path::Path;
 
-use super::env_file::{self, Script, Shell, UNKNOWN, VARIABLES, Variables};
+use super::env_file::{self, JMX_PORT, VARIABLES, Variables};
 use super::error::{ConfigError, ErrorKind, Location};
 use super::key::Flag;
 use super::notices::{Notice, NoticeKind};
 use super::settings::Settings;
 use super::{keys, protections};
 
-/// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. A shell
-/// understands all of their lines, so its result must not be overridden.
+/// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. They
+/// must not run twice.
 const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
 
 /// The flag with which Java checks all certificates for revocation.
@@ -33,13 +33,10 @@ const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JM
     mntr on the client port instead, as the ZooKeeper plugins of Telegraf, Datadog and \
     OpenTelemetry do";
 
-/// The JVM flags, and their sources: the environment and the scripts next to zoo.cfg.
+/// The JVM flags from the environment and the scripts next to zoo.cfg.
 pub(super) struct Flags {
     /// Each flag, with the variable that holds it.
     all: Vec<(&'static str, String)>,
-    /// The flags from the environment only.
-    environment: Vec<(&'static str, String)>,
-    scripts: Vec<Script>,
 }
 
 impl Flags {
@@ -50,18 +47,12 @@ impl Flags {
         folder: Option<&Path>,
         notices: &mut Vec<Notice>,
     ) -> Result<Self, ConfigError> {
-        let mut shell = Shell::new(environment.clone());
         let sourced = environment.get(SOURCED_FOLDER).map(Path::new);
-        if let Some(folder) = folder.filter(|folder| Some(*folder) != sourced) {
-            let folder = if folder.as_os_str().is_empty() { Path::new(".") } else { folder };
-            shell.variables.entry("ZOOCFGDIR".to_owned()).or_insert_with(|| folder.display().to_string());
-            // Bash sets this one itself.
-            shell.variables.entry("HOSTNAME".to_owned()).or_insert_with(|| UNKNOWN.to_string());
-            env_file::NAMES.iter().try_for_each(|name| shell.source(&folder.join(name), true))?;
-        }
-        let Shell { variables, scripts, .. } = shell;
-        notices.extend(scripts.iter().filter_map(notice_of));
-        let flags = Self { all: split(&variables), environment: split(environment), scripts };
+        let variables = match folder.filter(|folder| Some(*folder) != sourced) {
+            Some(folder) => env_file::run(folder, environment, notices)?,
+            None => environment.clone(),
+        };
+        let flags = Self { all: split(&variables) };
         notices.extend(flags.monitoring(&variables));
         notices.extend(flags.misplaced().map(|(key, _, place)| Notice {
             kind: NoticeKind::Different,
@@ -83,46 +74,23 @@ impl Flags {
     }
 
     fn properties(&self) -> impl Iterator<Item = (&str, &str, Location)> {
-        self.known()
-            .filter_map(|(variable, flag)| property(flag).map(|(key, value)| (key, value, self.place(variable, flag))))
-    }
-
-    fn known(&self) -> impl Iterator<Item = &(&'static str, String)> {
-        self.all.iter().filter(|(_, flag)| !flag.contains(UNKNOWN))
+        self.all.iter().filter_map(|(variable, flag)| {
+            property(flag).map(|(key, value)| (key, value, Location::Environment(variable)))
+        })
     }
 
     /// Fails if a flag may ask for a protection that the server does not apply. `settings` are those of all sources.
     pub(super) fn check_protections(&self, settings: &Settings) -> Result<(), ConfigError> {
         for (variable, flag) in &self.all {
-            check_flag(flag, !flag.contains(UNKNOWN), settings)
-                .map_err(|it| it.at(Some(self.place(variable, flag))))?;
-        }
-        for Script { path, possible_flags, .. } in &self.scripts {
-            for (line, flag) in possible_flags {
-                let place = Location::Line { file: path.clone(), line: *line };
-                check_flag(flag, false, settings).map_err(|error| error.at(Some(place)))?;
-            }
+            check_flag(flag, settings).map_err(|it| it.at(Some(Location::Environment(variable))))?;
         }
         Ok(())
     }
 
     /// All system properties that the flags set.
     pub(super) fn system_properties(&self) -> std::collections::BTreeMap<String, String> {
-        let pairs = self.known().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
+        let pairs = self.all.iter().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-    }
-
-    fn place(&self, variable: &'static str, flag: &str) -> Location {
-        if let Some((variable, _)) = self.environment.iter().rfind(|(_, own)| own == flag) {
-            return Location::Environment(variable);
-        }
-        let name = flag.split(['=', UNKNOWN]).next().filter(|name| !name.is_empty()).unwrap_or(variable);
-        let has_it = |line: &str| line.contains(name) && !line.trim_start().starts_with('#');
-        let found = self.scripts.iter().rev().find_map(|Script { path: file, text, .. }| {
-            let line = text.lines().position(has_it)? + 1;
-            Some(Location::Line { file: file.clone(), line })
-        });
-        found.unwrap_or(Location::Environment(variable))
     }
 
     /// Returns notices about JVM monitoring settings, which have no effect on this server.
@@ -136,29 +104,21 @@ impl Flags {
         let mut notices: Vec<_> = MONITORING
             .iter()
             .filter_map(|name| {
-                let (variable, flag) = self.all.iter().find(|(_, flag)| flag.starts_with(name))?;
-                Some(notice(name, Some(self.place(variable, flag))))
+                let (variable, _) = self.all.iter().find(|(_, flag)| flag.starts_with(name))?;
+                Some(notice(name, Some(Location::Environment(variable))))
             })
             .collect();
-        if notices.is_empty() && variables.get("JMXPORT").is_some_and(|port| !port.is_empty()) {
-            notices.push(notice("JMXPORT", None));
+        if notices.is_empty() && variables.get(JMX_PORT).is_some_and(|port| !port.is_empty()) {
+            notices.push(notice(JMX_PORT, None));
         }
         notices
     }
 }
 
-/// Fails if the server would lack a protection because it does not apply `flag`. `is_certain` is false if only a shell
-/// could tell whether there is such a flag, or its value.
-fn check_flag(flag: &str, is_certain: bool, settings: &Settings) -> Result<(), ConfigError> {
+/// Fails if the server would lack a protection because it does not apply `flag`.
+fn check_flag(flag: &str, settings: &Settings) -> Result<(), ConfigError> {
     let refuse = |key: &str, problem, advice| Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key));
     let setting = |wanted: &str| settings.iter().find(|(name, _)| *name == wanted).map(|(_, setting)| setting);
-    let name = flag.split('=').next().unwrap_or(flag);
-    if flag.starts_with(UNKNOWN) || name.starts_with("-D") && name.contains(UNKNOWN) {
-        let problem = "only a shell could tell which flags this adds, and they may protect the data";
-        let advice =
-            "use plain assignments and absolute paths, or start the server with zkServer.sh, which runs the script";
-        return Err(ConfigError::new(ErrorKind::Unprotected, problem, advice));
-    }
     if flag.starts_with('@') || flag.starts_with("-XX:VMOptionsFile=") {
         let advice = "move its -D flags into this variable or into zoo.cfg";
         return refuse(flag, "this file of flags is not read, and they may protect the data", advice);
@@ -175,12 +135,6 @@ fn check_flag(flag: &str, is_certain: bool, settings: &Settings) -> Result<(), C
         Ok(())
     } else if key.flag == Flag::Never && protections::is_requested(key, value) {
         refuse(name, "has no effect as a flag, so the protection would stay off", "set the key in zoo.cfg")
-    } else if key.flag != Flag::Never && !is_certain && protections::may_protect(key, value) {
-        refuse(
-            name,
-            "this flag protects the data, but only a shell could tell whether it applies",
-            "set the key in zoo.cfg",
-        )
     } else {
         Ok(())
     }
@@ -205,31 +159,6 @@ fn words(text: &str, variable: &str) -> Vec<String> {
         }
     }
     words.into_iter().chain([word]).filter(|word| !word.is_empty()).collect()
-}
-
-/// The notice for a script that could only partly be evaluated.
-fn notice_of(problems: &Script) -> Option<Notice> {
-    let mut parts = Vec::new();
-    if !problems.lines.is_empty() {
-        let lines: Vec<_> = problems.lines.iter().map(usize::to_string).collect();
-        let (these, are) = if lines.len() == 1 {
-            ("line", "is not a plain assignment")
-        } else {
-            ("lines", "are not plain assignments")
-        };
-        parts.push(format!(
-            "{these} {} {are}, so flags that need a shell are ignored: set them in SERVER_JVMFLAGS or zoo.cfg",
-            lines.join(", ")
-        ));
-    }
-    if !problems.unset.is_empty() {
-        // A name with small letters may be the end of a password that has a dollar sign.
-        let shown = |name: &String| if *name == name.to_uppercase() { format!("${name}") } else { "a variable".into() };
-        let names: Vec<_> = problems.unset.iter().map(shown).collect();
-        parts.push(format!("{} is not set and is treated as empty", names.join(", ")));
-    }
-    let (kind, place) = (NoticeKind::Different, Some(Location::File(problems.path.clone())));
-    (!parts.is_empty()).then(|| Notice { kind, key: String::new(), place, text: parts.join("; ") })
 }
 
 /// Returns the configuration key that a flag sets, and its value.
@@ -324,7 +253,7 @@ mod tests {
     fn env_scripts_next_to_zoo_cfg_apply_as_in_apaches_start_scripts() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name: &str| folder.path().join(name);
-        fs::write(path("zookeeper-env.sh"), "export JVMFLAGS=\"-Djute.maxbuffer=5 $JVMFLAGS\"\nulimit -n 9\n")
+        fs::write(path("zookeeper-env.sh"), "export JVMFLAGS=\"-Djute.maxbuffer=5 $JVMFLAGS\"\nulimit -n 99\n")
             .expect("written");
         let flags = "# -Dzookeeper.snapCount\nSERVER_JVMFLAGS=\"$SERVER_JVMFLAGS -Dzookeeper.snapCount=7\"\n\
                      JVMFLAGS=\"$JVMFLAGS -javaagent:/a.jar=9404 -Djava.security.auth.login.config=$ZOOCFGDIR/jaas.conf\"\n";
@@ -333,87 +262,18 @@ mod tests {
         let mut notices = Vec::new();
         let flags = Flags::read(&environment, Some(folder.path()), &mut notices).expect("readable");
         let jaas = path("jaas.conf").display().to_string();
-        let line = |name: &str, line| Location::Line { file: path(name), line };
         let found: Vec<_> = flags.settings().collect();
         assert_eq!(
             found,
             [
                 ("snapCount", "6", Location::Environment("SERVER_JVMFLAGS")),
-                ("snapCount", "7", line("java.env", 2)),
-                ("jute.maxbuffer", "5", line("zookeeper-env.sh", 1)),
-                ("java.security.auth.login.config", jaas.as_str(), line("java.env", 3)),
+                ("snapCount", "7", Location::Environment("SERVER_JVMFLAGS")),
+                ("jute.maxbuffer", "5", Location::Environment("JVMFLAGS")),
+                ("java.security.auth.login.config", jaas.as_str(), Location::Environment("JVMFLAGS")),
             ]
         );
-        let places: Vec<_> = notices.iter().map(|notice| notice.place.clone()).collect();
-        assert_eq!(places, [Some(Location::File(path("zookeeper-env.sh"))), Some(line("java.env", 3))]);
-        assert!(notices[0].text.starts_with("line 2 is not a plain assignment"), "{}", notices[0].text);
-        assert!(notices[1].key == "-javaagent" && notices[1].text.contains("mntr"), "{notices:?}");
-    }
-
-    /// The flags of a java.env. Beside it, the file `more` adds `flag`.
-    fn of_script(script: &str, flag: &str) -> Flags {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("java.env"), script.replace("FLAG ", &format!("{flag} "))).expect("written");
-        fs::write(folder.path().join("more"), format!("JVMFLAGS=\"$JVMFLAGS {flag}\"")).expect("written");
-        Flags::read(&Variables::new(), Some(folder.path()), &mut Vec::new()).expect("readable")
-    }
-
-    #[test]
-    fn a_protection_in_a_script_is_applied_or_refused() {
-        let applied = [
-            r#"JVMFLAGS="-Xloggc:/gc-$(date "+%s %N").log -Djute.maxbuffer=`cat x` FLAG ""#,
-            ". $ZOOCFGDIR/more",
-            "ulimit -n 9\nsource \"${ZOOCFGDIR}/more\"\nif true; then JVMFLAGS=\"$JVMFLAGS -Xmx1g\"; fi",
-            "f() {\n return\n}\nJVMFLAGS=FLAG ",
-        ];
-        let refused = [
-            "if true; then\n JVMFLAGS=FLAG \nfi",
-            "if a; then if b; then c; fi; JVMFLAGS=FLAG ; fi",
-            "[ -f x ] && MORE=FLAG \nJVMFLAGS=$MORE",
-            "[ -f $ZOOCFGDIR/more ] && . $ZOOCFGDIR/more",
-            "case $A in a) . $ZOOCFGDIR/more;; esac",
-            "for file in $ZOOCFGDIR/*; do . $file; done",
-            ". $(dirname $0)/more",
-            ". $ZOOCFGDIR/java.env",
-            "JVMFLAGS=\"-Xmx1g $(cat flags)\"",
-            "read -r MORE <flags\nJVMFLAGS=$MORE",
-            "ALL=(\n FLAG \n)\nJVMFLAGS=${ALL[*]}",
-            "declare -x JVMFLAGS=FLAG ",
-            "eval \"$(secrets)\"",
-            "[ -z \"$A\" ] && return\nJVMFLAGS=FLAG ",
-        ];
-        let keys = keys::DECLARED.iter().filter(|key| key.flag != Flag::Never && protections::may_protect(**key, "x"));
-        for key in keys {
-            let flag = format!("-Dzookeeper.{}=x", key.name);
-            for script in applied {
-                let flags = of_script(script, &flag);
-                assert!(flags.settings().any(|(name, ..)| name == key.name) && starts(&flags, &[]), "{flag}: {script}");
-            }
-            for script in refused {
-                assert!(!starts(&of_script(script, &flag), &[]), "{flag}: {script}");
-            }
-            assert!(starts(&of_script(refused[0], &flag), &[key.name]), "zoo.cfg decides");
-        }
-    }
-
-    #[test]
-    fn a_value_that_needs_a_shell_matters_only_for_a_protection() {
-        let flag = "-Dzookeeper.sessionRequireClientSASLAuth";
-        for (script, is_refused) in [
-            (format!("JVMFLAGS={flag}=$(cat x)"), true),
-            (format!("ON=false\nif a; then ON=true; fi\nJVMFLAGS={flag}=$ON"), true),
-            (format!("JVMFLAGS={flag}=false\nif a; then JVMFLAGS={flag}=true; fi"), true),
-            (format!("if true; then\n JVMFLAGS={flag}=false\nfi"), false),
-            (format!("ulimit -n 9\n# JVMFLAGS={flag}=true"), false),
-            (format!("UNUSED={flag}=true"), false),
-            (
-                "if a; then HEAP=9; GC=-Xlog:gc; fi\nJVMFLAGS=\"-Xmx${HEAP}g $GC -Dzookeeper.snapCount=$HEAP\"".into(),
-                false,
-            ),
-            ("[ -f /nowhere/else ] && . /nowhere/else".into(), false),
-        ] {
-            assert_eq!(starts(&of_script(&script, ""), &[]), !is_refused, "{script}");
-        }
+        let last = notices.last().expect("a notice");
+        assert!(last.key == "-javaagent" && last.text.contains("mntr"), "{notices:?}");
     }
 
     #[test]

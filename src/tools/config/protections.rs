@@ -20,15 +20,6 @@ pub(super) fn is_requested(key: Key, value: &str) -> bool {
     }
 }
 
-/// Whether the server could be less protected if it ignored this value.
-pub(super) fn may_protect(key: Key, value: &str) -> bool {
-    match key.protection {
-        Protection::None => false,
-        Protection::Switch(on) => meaning(value) != Some(!on),
-        Protection::Reload | Protection::Address | Protection::Access => true,
-    }
-}
-
 fn is_on_by_default(key: Key) -> bool {
     key.default.and_then(meaning).is_some_and(|default| key.protection == Protection::Switch(default))
 }
