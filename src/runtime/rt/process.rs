@@ -3,7 +3,9 @@
 
 use std::ffi::{CStr, OsStr};
 use std::hash::{BuildHasher, Hasher, RandomState};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{self, Path};
 use std::process::Command;
@@ -131,6 +133,17 @@ pub fn is_on_host() -> bool {
     /// The fixed inode number of that namespace (`PROC_PID_INIT_INO`).
     const FIRST_PID_NAMESPACE: &str = "pid:[4026531836]";
     fs::read_link("/proc/self/ns/pid").is_ok_and(|namespace| namespace == Path::new(FIRST_PID_NAMESPACE))
+}
+
+/// Whether the other end of the socket runs as the same user as this process.
+pub fn is_own_user(stream: &UnixStream) -> bool {
+    // rustix cannot represent the id 0, which a peer in another PID namespace has.
+    let (mut peer, mut len) = (libc::ucred { pid: 0, uid: 0, gid: 0 }, size_of::<libc::ucred>() as libc::socklen_t);
+    // SAFETY: the call writes at most `len` bytes, which is the size of `peer`.
+    let result = unsafe {
+        libc::getsockopt(stream.as_raw_fd(), libc::SOL_SOCKET, libc::SO_PEERCRED, (&raw mut peer).cast(), &raw mut len)
+    };
+    result == 0 && peer.uid == rustix::process::geteuid().as_raw()
 }
 
 /// The user's name, the user's home directory, and the directory in which the process was started.

@@ -69,6 +69,16 @@ pub fn die_of(signal: Signal) -> ! {
     unreachable!("the default action of {signal:?} ends the process")
 }
 
+/// In a background job, this thread's reads from the terminal now fail. By default, they would stop the process.
+pub fn fail_background_reads() {
+    // SAFETY: an all-zero set is valid and empty, and the calls use only this set.
+    unsafe {
+        let mut set: libc::sigset_t = mem::zeroed();
+        libc::sigaddset(&raw mut set, libc::SIGTTIN);
+        libc::pthread_sigmask(libc::SIG_BLOCK, &raw const set, ptr::null_mut());
+    }
+}
+
 /// Whether this process ignores a signal.
 fn is_ignored(signal: i32) -> io::Result<bool> {
     // SAFETY: an all-zero struct is valid. No new action is passed, and `action` has space for the current one.

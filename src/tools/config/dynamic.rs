@@ -49,7 +49,7 @@ use zoo_runtime::rt::files;
 use zoo_runtime::server::options::ConfigStore;
 
 use super::error::Location;
-use super::properties;
+use super::properties::{self, escaped};
 
 /// Where reconfigurations save the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -434,20 +434,6 @@ fn lines_of(membership: &Membership, with_version: bool) -> String {
         text.lines().filter(|line| with_version || !line.starts_with("version=")).map(escaped).collect();
     lines.sort_unstable();
     lines.join("\n")
-}
-
-/// Escapes a value for a Properties file.
-fn escaped(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    let mut units = [0; 2];
-    for letter in text.chars() {
-        match letter {
-            '\\' => escaped.push_str("\\\\"),
-            ' '..='~' => escaped.push(letter),
-            other => other.encode_utf16(&mut units).iter().for_each(|unit| escaped.push_str(&format!("\\u{unit:04x}"))),
-        }
-    }
-    escaped
 }
 
 /// Replaces a file atomically and durably. Preserves symbolic links and permissions.
