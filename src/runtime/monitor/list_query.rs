@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 use zoo_core::ids::SessionId;
-use zoo_core::shard::{Connection, Interest, Shard};
+use zoo_core::shard::{ClientName, Connection, Interest, Shard};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::{WatchCounts, Watcher};
 
@@ -34,8 +34,8 @@ pub enum ListQuery {
 /// The result of a [`ListQuery`]. The shards add to it one after another.
 #[derive(Debug)]
 pub struct ListResult {
-    /// Each connection, with the number of paths that it watches.
-    pub connections: Vec<(ConnectionStatus, u32)>,
+    /// Each connection, with the number of paths that it watches, and its login.
+    pub connections: Vec<(ConnectionStatus, u32, Option<ClientName>)>,
     /// Watched paths, in no particular order. A path may occur more than once.
     pub paths: Vec<(Box<str>, WatchCounts)>,
     /// Whether paths or connections were left out because there are too many.
@@ -55,7 +55,8 @@ impl ListResult {
             self.reserve(CONNECTION_BYTES)?;
             let status = connection_status(connection, sessionless_timeout, |_| WallTime(0));
             let watched = shard.watches().path_count_of(Watcher(slot));
-            self.connections.push((ConnectionStatus { expires: None, ..status }, watched));
+            let login = connection.login_name().cloned();
+            self.connections.push((ConnectionStatus { expires: None, ..status }, watched, login));
         }
         shard.connections().slots().contains(&slot).then_some(())
     }

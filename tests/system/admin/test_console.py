@@ -10,6 +10,7 @@ import http.server
 import json
 import os
 import re
+import subprocess
 import threading
 from urllib.parse import urlencode
 
@@ -20,8 +21,8 @@ from tests.system.admin.browser import Browser
 from tests.system.clients.credentials import CLIENT_SUBJECT, sasl_keys
 from tests.system.lib import ensemble as ensembles
 from tests.system.lib.client import Client
-from tests.system.lib.frames import ADMIN, ALL, OPEN, READ, Op, create_body, digest_id, i32, multi_body, path_watch, string
-from tests.system.lib.servers import free_port
+from tests.system.lib.frames import ADMIN, ALL, OPEN, READ, Op, auth_body, create_body, digest_id, i32, multi_body, path_watch, string
+from tests.system.lib.servers import free_port, zoo_binary
 from tests.system.lib.tls import client_context, store
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_keys, fetch
@@ -125,7 +126,7 @@ def watched(browser, *servers, expected=r"$^"):
 
 @pytest.mark.chromium
 def test_top(browser, new_ensemble):
-    """The view adds up all members, hides what the user may not read, and sets and removes a limit."""
+    """The view adds up all members, and hides what the user may not read."""
     ensemble = new_ensemble(config=KEYS | {"DigestAuthenticationProvider.superDigest": digest_id("super:secret")})
     members = list(ensemble.members.values())
     for member in members:
@@ -137,7 +138,7 @@ def test_top(browser, new_ensemble):
     create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
     create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
     clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
-    with watched(browser, members[0], expected="commands/limit"):
+    with watched(browser, members[0]):
         browser.open(url(members[0], "#top"))
         browser.click("button", "1 min")
         for client, path in zip(clients, ("/private/inner/hidden", f"/{ATTACK}")):
@@ -147,32 +148,82 @@ def test_top(browser, new_ensemble):
         browser.wait_text(".notice", "missing: 3.")
         assert "hidden" not in browser.text("main") and not browser.run("window.attacked")
 
-        def limit(rate):
-            browser.click("[aria-label=Clients] tbody tr:first-child button", "Limit")
-            browser.fill("[name=requests]", rate)
-            browser.press("Enter")
-
-        limit("5k")
-        browser.wait_text("dialog .problem", "Not authorized")
-        browser.press("Escape")
         browser.click("button", "Log in")
         browser.type("super")
         browser.fill("[name=password]", "secret")
         browser.press("Enter")
         browser.wait_text("td", "/private/inner/hidden")
-        limit("fast")
-        browser.wait_text("dialog .problem", "is not a rate")
-        browser.fill("[name=requests]", "5k")
-        browser.press("Enter")
-        browser.wait_text("[aria-label=Limits] tr", "5,000")
-        assert fetch(members[0], "/health/ready").json()["limits"] == [
-            {"server": 1, "client": "ip:127.0.0.2", "requests": 5000, "bytes": None}
-        ]
         shoot(browser, "top", ("light", "dark"))
-        browser.click("[aria-label=Limits] button", "Remove")
-        browser.click("dialog button", "Remove")
-        browser.wait_gone("[aria-label=Limits]")
-        assert fetch(members[0], "/health/ready").json()["limits"] == []
+
+
+@pytest.mark.chromium
+def test_following_a_name_from_top(browser, new_ensemble):
+    """Sessions finds the client, the copied commands act on all members, and the overview shows the limit."""
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 2, "hosts")
+    for member in ensemble.members.values():
+        member.keys["DigestAuthenticationProvider.superDigest"] = digest_id("super:secret")
+    ensemble.start()
+    server, user = ensemble[1], "o'b\\ $(false);x"
+    wait_started(server)
+    name, busy, other = f"digest:{user}", connect(server), Client(server, source="127.0.0.7", timeout_ms=600_000)
+    busy.ask(Op.AUTH, auth_body("digest", f"{user}:pw".encode()))
+
+    def run_command_of(table):
+        browser.click(f"[aria-label={table}] tbody tr:first-child button")
+        line = browser.wait("document.querySelector('dialog textarea')?.value").replace("zoo-server", '"$0"', 1)
+        shoot(browser, "limit-command")
+        browser.press("Escape")
+        subprocess.run(["sh", "-c", f"{line} --auth digest:super:secret --timeout 30s", zoo_binary()], check=True)
+        return [limit["client"] for member in ensemble.members.values() for limit in fetch(member, "/health/ready").json()["limits"]]
+
+    with watched(browser, server):
+        browser.open(url(server, "#sessions"))
+        for text, client, login in [(name, busy, name), ("ip:127.0.0.7", other, "–")]:
+            browser.fill(".filter", text)
+            browser.wait_text("tbody tr:only-child", hex(client.session))
+            assert browser.texts("td")[2] == login
+        browser.click("#nav a", "Top")
+        browser.click("button", "1 min")
+        busy.ask_all(Op.EXISTS, [path_watch("/", False)] * 3000)
+        browser.wait_text("[aria-label=Clients] tbody tr:first-child", name)
+        assert run_command_of("Clients") == [name] * 2
+        browser.click("#nav a", "Overview")
+        browser.wait_text(".notice", f"{name} is limited to 1,000 requests/s.")
+        browser.wait_text(".notice", "clients: 1, 2.")
+        shoot(browser, "limited", ("light", "dark"))
+
+        stranger = {"X-Forwarded-For": "10.0.0.1"}
+        assert [limit["client"] for limit in api(server, "overview", headers=stranger)["state"]["limits"]] == [None]
+        assert {row["login"] for row in api(server, "sessions", headers=stranger)["rows"]} == {None}
+        assert api(server, "sessions", {"filter": name}, headers=stranger)["total"] == 0
+
+        browser.click(".notice a")
+        assert run_command_of("Limits") == []
+        browser.click("#nav a", "Overview")
+        browser.wait_text(".member")
+        browser.wait_gone(".notice")
+
+
+@pytest.mark.chromium
+def test_details_appear_with_a_problem(browser, new_ensemble):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 2, "hosts")
+    ensemble[1].spawn()
+    wait_for("the server has started", lambda: "server started" in ensemble[1].log_tail())
+    wait_started(ensemble[1])
+
+    def expect(*names):
+        wait_for(f"the details {names}", lambda: {"Trust", "Epoch", "Elections", "Last scrub"} & set(browser.texts("dt")) == set(names))
+
+    with watched(browser, ensemble[1]):
+        browser.open(url(ensemble[1]))
+        expect("Trust", "Epoch", "Elections")
+        ensemble.start([2])
+        expect()
+        # A real scrub is late only after an hour.
+        browser.run("""Response.prototype.json = async function () {
+            return JSON.parse(await this.text(), (key, value) => (key === "warning_names" ? ["scrub_late"] : value));
+        }""")
+        expect("Last scrub")
 
 
 @pytest.mark.chromium
@@ -215,7 +266,7 @@ def test_views(browser, start_console):
         browser.wait_text("tbody tr:first-child", hex(owner.session))
         browser.click("button.sort", "Watched paths")
         browser.wait_text("tbody tr:first-child", hex(other.session))
-        assert browser.texts("tbody tr:first-child td")[3:5] == ["0", "2"]
+        assert browser.texts("tbody tr:first-child td")[4:6] == ["0", "2"]
         shoot(browser, "sessions")
         browser.press("/")
         browser.type(hex(owner.session))
@@ -229,9 +280,10 @@ def test_views(browser, start_console):
         browser.click("#nav a", "Watches")
         browser.wait_text(".pager", "2 in total")
         assert [row.split() for row in browser.texts("tbody tr")] == [["/app", "1", "0", "0", "1"], ["/app/locks", "0", "2", "0", "0"]]
-        browser.click("#nav a", "Quotas")
+        browser.click("#nav a", "Tree")
         browser.wait_text(".usage", "152 of 100")
         browser.wait_text(".usage", "soft limit exceeded")
+        shoot(browser, "quotas")
         check_frame(browser, server)
 
 
@@ -269,7 +321,7 @@ def check_frame(browser, server):
     browser.click("button", "1 min")
     connect(server).exists("/")
     browser.resize(375, 700)
-    for view, content in [("Overview", ".member"), ("Requests", "td"), ("Sessions", "td"), ("Quotas", "td"), ("Tree", ".children")]:
+    for view, content in [("Overview", ".member"), ("Requests", "td"), ("Sessions", "td"), ("Tree", ".usage")]:
         browser.click("#nav a", view)
         browser.wait_text("#nav [aria-current]", view)
         browser.wait_text(content)
@@ -277,6 +329,8 @@ def check_frame(browser, server):
         nodes = browser.call("Accessibility.getFullAXTree")["nodes"]
         controls = [node for node in nodes if node.get("role", {}).get("value") in ("button", "link", "textbox", "searchbox")]
         assert controls and all(node["name"]["value"].strip() for node in controls), f"a control of {view} has no name"
+    assert browser.run("nav.scrollWidth <= nav.clientWidth"), "a tab is cut off"
+    shoot(browser, "phone")
 
 
 @pytest.mark.chromium

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use zoo_core::ids::SessionId;
+use zoo_core::shard::ClientName;
 use zoo_core::tree::View;
 use zoo_core::watch::WatchCounts;
 use zoo_runtime::admin::FourLetterCommand;
@@ -22,8 +23,9 @@ use super::paging::{Paging, shortened};
 use super::reply::{Reply, ok};
 use super::report::parse_hex;
 use crate::http::context::Context;
-use crate::http::exchange::{Request, parameter};
+use crate::http::exchange::{Peer, Request, parameter};
 use crate::http::failure::Failure;
+use crate::http::tree_access::authorize_reader;
 
 /// How long the shards may take for a list query.
 const LIST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,12 +45,15 @@ struct Row {
     session: SessionId,
     /// The session's connection, or `None` if the session is not connected to this server.
     connection: Option<ConnectionStatus>,
+    login: Option<ClientName>,
     watches: u32,
     ephemerals: usize,
 }
 
 /// `GET sessions?filter=&sort=&offset=`: this server's connections, and all other sessions that own ephemerals.
-pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
+pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    // The logins are as private as in `top`.
+    let has_logins = authorize_reader(context, peer, request.headers(), Vec::new()).is_ok();
     let paging = Paging::of(request);
     let weight: fn(&Row) -> u64 = match parameter(request, "sort").as_deref() {
         Some("watches") => |row| row.watches.into(),
@@ -58,9 +63,11 @@ pub(super) async fn sessions(context: &Context, request: &Request) -> Reply {
     };
     let rank = move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|own| own.peer));
     list(context, ListQuery::Connections, move |mut result, tree| {
-        let mut rows = rows(&mut result, tree)?;
+        let mut rows = rows(&mut result, tree, has_logins)?;
         rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
-        Ok(paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json))
+        let mut page = paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json);
+        page["hasLogins"] = has_logins.into();
+        Ok(page)
     })
     .await
 }
@@ -94,7 +101,7 @@ fn session_id(request: &Request) -> Result<SessionId, Failure> {
 pub(super) async fn owner(context: &Context, request: &Request) -> Reply {
     let id = session_id(request)?;
     let own = query(context, ListQuery::Connections, move |result, _| {
-        let mut all = result.connections.iter().map(|(connection, _)| connection);
+        let mut all = result.connections.iter().map(|(connection, ..)| connection);
         match all.find(|connection| connection.session.as_ref().is_some_and(|session| session.id == id)) {
             None if result.is_partial => Err(TooLarge),
             found => Ok(found.map(|connection| connection.peer)),
@@ -176,26 +183,32 @@ async fn query<T: Send + 'static>(
     answer.await.unwrap_or(Err(Unavailable::Stopping))
 }
 
-fn rows(result: &mut ListResult, tree: &View) -> Result<Vec<Row>, TooLarge> {
+fn rows(result: &mut ListResult, tree: &View, has_logins: bool) -> Result<Vec<Row>, TooLarge> {
     if result.is_partial {
         return Err(TooLarge);
     }
-    let row = |session, connection, watches| Row {
+    let row = |session, connection, watches, login: Option<ClientName>| Row {
         session,
         connection,
+        login: login.filter(|_| has_logins),
         watches,
         ephemerals: tree.ephemeral_count_of(session),
     };
     let session_of = |connection: &ConnectionStatus| connection.session.as_ref().map_or(SessionId::NONE, |own| own.id);
-    let here: BTreeSet<_> = result.connections.iter().map(|(connection, _)| session_of(connection)).collect();
-    let connected = result.connections.drain(..).map(|(own, watches)| row(session_of(&own), Some(own), watches));
+    let here: BTreeSet<_> = result.connections.iter().map(|(connection, ..)| session_of(connection)).collect();
+    let connected =
+        result.connections.drain(..).map(|(own, watches, login)| row(session_of(&own), Some(own), watches, login));
     let others = tree.ephemeral_sessions().filter(|session| !here.contains(session));
-    result.reservation.collect(connected.chain(others.map(|session| row(session, None, 0))))
+    result.reservation.collect(connected.chain(others.map(|session| row(session, None, 0, None))))
 }
 
 impl Row {
     fn matches(&self, text: &str) -> bool {
+        // `top` names a client without a login as ip:ADDRESS.
+        let address = text.strip_prefix("ip:").and_then(|address| address.parse().ok());
         self.session.to_string().contains(text)
+            || self.login.as_ref().is_some_and(|login| login.as_str().contains(text))
+            || self.connection.as_ref().is_some_and(|connection| Some(connection.peer.ip()) == address)
             || self.connection.as_ref().is_some_and(|connection| connection.peer.to_string().contains(text))
     }
 
@@ -205,6 +218,7 @@ impl Row {
         json!({
             "session": (self.session != SessionId::NONE).then(|| self.session.to_string()),
             "address": connection.map(|connection| connection.peer.to_string()),
+            "login": self.login.as_ref().map(ClientName::as_str),
             "requests": connection.map(|connection| connection.received),
             "queued": connection.map(|connection| connection.queued),
             "established": connection.map(|connection| connection.accepted.0),

@@ -22,8 +22,9 @@ use super::report::{Learner, Presence, Report};
 use super::sampler;
 use super::state::lock;
 use crate::http::context::Context;
-use crate::http::exchange::{JSON, Request, parameter, whole};
+use crate::http::exchange::{JSON, Peer, Request, parameter, whole};
 use crate::http::failure::Failure;
+use crate::http::tree_access::health_for;
 
 /// How long the handler waits for the probes that it has sent to other members. If a probe takes longer, its result
 /// appears in a later response.
@@ -37,7 +38,7 @@ pub(super) async fn member(context: &Context) -> Reply {
 
 /// Handles `GET overview?range=hour&since=AT`. The response holds the state of the ensemble, and the data points for
 /// the console's charts. It includes only the points that are newer than the time `since`.
-pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
+pub(super) async fn overview(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let range = match parameter(request, "range").as_deref() {
         Some("hour") => Range::Hour,
         Some("minutes") => Range::Minutes,
@@ -54,6 +55,7 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
             vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
         }
     };
+    let limits = health_for(context, peer, request.headers())?.limits;
     let history = lock(&context.console.history);
     let state = json!({
         "at": sample.at.as_millis(),
@@ -62,6 +64,7 @@ pub(super) async fn overview(context: &Context, request: &Request) -> Reply {
         "server": server(summary),
         "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
         "adminPort": context.options.admin.as_ref().map(|admin| admin.address.port()),
+        "limits": limits,
         "events": history.events(),
     });
     Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))

@@ -33,7 +33,7 @@ const api = (name, parameters, { timeout } = {}) => call(`console/api/${name}?${
 const post = (name, fields) => call(`console/api/${name}`, "POST", new URLSearchParams(fields ?? {}));
 
 /** Runs an admin command. */
-const command = (name, { query = {}, body }) => call(`commands/${name}?${new URLSearchParams(query)}`, body ? "POST" : "GET", body && JSON.stringify(body));
+const command = (name, query) => call(`commands/${name}?${new URLSearchParams(query)}`, "GET");
 
 const model = {
   /** The last overview, and the error of the last poll if it failed. */

@@ -1,5 +1,5 @@
 
-// Sessions, watches and quotas.
+// Sessions and watches.
 
 const orBlank = (value) => (value ? count(value) : h("span.muted", null, value == null ? "–" : "0"));
 
@@ -17,9 +17,10 @@ function sessionsView() {
     isNumber: true,
     cell: (row) => orBlank(row[key]),
   });
-  const columns = () => [
+  const columns = (hasLogins) => [
     { title: "Session", cell: (row) => (row.session ? h("a.code", { href: link("session", { id: row.session }) }, row.session) : h("span.muted", null, "none yet")) },
     { title: "Client", cell: (row) => (row.address ? h("span.code", null, row.address) : h("span.muted", null, "not connected here")) },
+    { title: "Login", cell: (row) => (hasLogins ? row.login && h("span.code", { class: row.login.length > 40 && "wrap" }, row.login) : h("span.muted", { title: "Only a user who may see Top sees the logins." }, "hidden")) },
     { title: "Last operation", cell: (row) => row.lastOperation },
     sortable("Ephemerals", "ephemerals"),
     sortable("Watched paths", "watches"),
@@ -30,9 +31,9 @@ function sessionsView() {
     { title: "Connected", isNumber: true, cell: (row) => row.established && model.state && duration(model.state.wall - row.established) },
   ];
   const list = pagedList({
-    label: "Filter by session or address",
+    label: "Filter by session, address or login",
     load: (page) => api("sessions", { ...page, sort }),
-    render: (rows) => table("Sessions", columns(), rows),
+    render: (rows, { hasLogins }) => table("Sessions", columns(hasLogins), rows),
     nothing: "No client is connected to this server.",
   });
   return listView("Sessions and connections", "The list has the connections to this server, and all other sessions that own ephemeral znodes.", list);
@@ -85,27 +86,4 @@ const watchesView = () =>
     load: (page) => api("watches", page),
     render: watchTable,
     nothing: "No client of this server has a watch.",
-  }));
-
-function quotaCell({ used, soft, hard }, format) {
-  const limit = hard ?? soft;
-  if (limit == null) return h("div.usage", null, h("span", null, format(used)), h("small", null, "no limit"));
-  const [isFull, isOver] = [hard != null && used >= hard, soft != null && used > soft];
-  const kind = hard == null ? "soft limit" : "hard limit";
-  const note = isFull ? "hard limit reached" : isOver ? "soft limit exceeded" : kind;
-  const level = isFull ? "critical" : isOver && "degraded";
-  return h("div.usage", null, h("span", null, `${format(used)} of ${format(limit)}`), h("small", { class: level }, note), meter(used / Math.max(1, limit), level));
-}
-
-const quotasView = () =>
-  listView("Quotas", "A soft limit only logs a warning. A hard limit rejects writes if enforceQuota is set.", pagedList({
-    label: "Filter by path",
-    load: (page) => api("quotas", page),
-    render: (rows) => table("Quotas", [
-      { title: "Path", cell: (row) => pathLink(row.path) },
-      { title: "Znodes", cell: (row) => quotaCell(row.count, count) },
-      { title: "Data", cell: (row) => quotaCell(row.bytes, size) },
-    ], rows),
-    nothing: "No quota is set. Use setquota in zoo-server shell to set one.",
-    showError: (error) => empty(h("p", null, error.message), error.code.startsWith("LOGIN") && h("a", { href: link("tree") }, "Log in at the tree browser")),
   }));

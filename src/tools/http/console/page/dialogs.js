@@ -5,10 +5,10 @@ const field = (label, control, hint) => h("label.field", null, h("span", null, l
 
 const select = (name, options) => h("select", { name }, options.map(([value, text]) => h("option", { value }, text)));
 
-/** Shows a modal form. It closes when `submit(fields)` succeeds, and otherwise shows the error. */
+/** Shows a modal form. It closes when `submit(fields)` succeeds, and otherwise shows the error. Without an `action`, it only informs. */
 function openDialog({ title, action, isDangerous, content, submit }) {
   const problem = h("p.problem", { role: "alert" });
-  const confirm = h("button", { type: "submit", class: isDangerous ? "danger" : "primary" }, action);
+  const confirm = action && h("button", { type: "submit", class: isDangerous ? "danger" : "primary" }, action);
   let isBusy = false;
   async function onsubmit(event) {
     event.preventDefault();
@@ -24,7 +24,7 @@ function openDialog({ title, action, isDangerous, content, submit }) {
   }
   const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose: () => dialog.remove() },
     h("form", { onsubmit }, h("h2", { id: "dialog-title" }, title), content, problem,
-      h("footer", null, button("Cancel", () => dialog.close()), confirm)));
+      h("footer", null, button(action ? "Cancel" : "Close", () => dialog.close()), confirm)));
   document.body.append(dialog);
   dialog.showModal();
 }

@@ -4,7 +4,7 @@
 const TYPING_PAUSE_MS = 150;
 
 /**
- * `load(parameters)` fetches a page, and `render(rows)` shows it. `nothing` is the text of an empty list.
+ * `load(parameters)` fetches a page, and `render(rows, page)` shows it. `nothing` is the text of an empty list.
  * Returns the `filter` field and the `element` separately, so that the caller can place them.
  */
 function pagedList({ label, load, render, nothing, partial = "There are too many paths to list them all. Use the filter.", showError = (error) => empty(error.message) }) {
@@ -17,7 +17,7 @@ function pagedList({ label, load, render, nothing, partial = "There are too many
       return patch(pager);
     }
     offset = page.offset;
-    patch(content, page.total ? render(page.rows) : empty(filter.value ? "Nothing matches the filter." : nothing),
+    patch(content, page.total ? render(page.rows, page) : empty(filter.value ? "Nothing matches the filter." : nothing),
       page.isPartial && h("p.notice", null, partial));
     patch(pager, page.total > 0 && pagerOf(page));
   });

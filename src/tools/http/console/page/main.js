@@ -11,7 +11,6 @@ const VIEWS = new Map([
   ["sessions", { title: "Sessions", build: sessionsView }],
   ["session", { parent: "sessions", build: sessionView }],
   ["watches", { title: "Watches", build: watchesView }],
-  ["quotas", { title: "Quotas", build: quotasView }],
   ["tree", { title: "Tree", build: treeView }],
   ["search", { parent: "tree", build: searchView }],
 ]);

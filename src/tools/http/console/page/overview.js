@@ -36,17 +36,19 @@ function memberCard(member) {
   const lag = member.lag == null ? null : member.lag ? plural(member.lag, "write") : "none";
   const problems = [report.level === "unavailable" && report.reason, ...(report.warnings ?? [])].filter(Boolean).map(sentence);
   const note = [member.source, ...problems].filter(Boolean).join(" ");
+  const lacksLeader = ["syncing", "looking", "read-only"].includes(report.role);
+  const hasScrubProblem = scrub && report.warning_names.some((name) => ["scrub_late", "data_damaged"].includes(name));
   const pairs = [
     ["Last zxid", report.zxid && h("span.code", null, report.zxid)],
     report.role === "leader" ? ["Learners", count(report.learners?.length)] : ["Lag", lag],
-    ["Epoch", count(epoch)],
-    ["Trust", report.trust],
-    ["Elections", count(report.elections)],
+    ["Epoch", lacksLeader ? count(epoch) : null],
+    ["Trust", report.trust === "complete" ? null : report.trust],
+    ["Elections", lacksLeader ? count(report.elections) : null],
     ["Connections", count(report.connections)],
     ["Uptime", duration(report.uptimeMs)],
     ["Version", report.version],
     ["I/O backend", report.io],
-    ["Last scrub", scrub && (scrub.age_s == null ? "none yet" : `${duration(scrub.age_s * 1000)} ago`)],
+    ["Last scrub", hasScrubProblem ? (scrub.age_s == null ? "none yet" : `${duration(scrub.age_s * 1000)} ago`) : null],
     ["Repaired files", scrub?.repairs ? count(scrub.repairs) : null],
   ];
   return h("li.member", { class: `${level} ${report.role}`, "data-member": member.id },
@@ -62,6 +64,17 @@ function memberCard(member) {
       h("span", null, "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),
       meter(1 - disk.free / disk.total, [report.state, ...report.warning_names].some((name) => name.startsWith("disk_")) && level)),
     note !== "" && h("p.source", null, note));
+}
+
+/** The limits on clients. The reports of the other members name no client. */
+function limitNotice() {
+  const { limits, members, server } = model.state;
+  const rates = ({ requests, bytes }) => [requests && `${count(requests)} requests/s`, bytes && `${size(bytes)}/s`].filter(Boolean).join(" and ");
+  const limiting = members.filter((member) => member.report.limits?.length).map((member) => member.id);
+  return limiting.length > 0 && [
+    limits.map((limit) => h("p", null, limit.client ? h("span.code", null, limit.client) : "A client", ` is limited to ${rates(limit)}.`)),
+    h("p", null, !server.isStandalone && `Servers with limits on clients: ${limiting.join(", ")}. `, h("a", { href: link("top") }, "Show the limits")),
+  ];
 }
 
 /** This server's view of the archive. */
@@ -108,16 +121,18 @@ const KINDS = [["read", "Reads", 1], ["write", "Writes", 2]];
 
 function overviewView() {
   const [members, note, figures, range, events] = [h("ul.members"), h("p.footnote"), h("div.figures"), h("div"), h("div")];
+  const limits = h("div.notice.wrap");
   const backup = card("Backup", null, h("div.backup"));
   const rates = chart("Requests per second", { format: compact, isFilled: true });
   const latencies = chart("Latency", { format: latency, isLog: true });
   const element = h("div.stack", null,
-    h("h2.unseen", null, "Servers"), members, note,
+    limits, h("h2.unseen", null, "Servers"), members, note,
     h("div.heading", null, h("h2", null, "Load on this server"), range), figures,
     h("div.columns", null, card("Requests per second", null, rates.element), card("Latency", null, latencies.element)),
     backup, card("Recent events on this server", null, events));
 
   function update() {
+    patch(limits, limitNotice());
     patch(members, model.state.members.map(memberCard));
     patch(note, model.state.members.some((member) => member.lag != null) &&
       "The servers report at different moments, so their zxids differ under load. That difference does not count as lag.");

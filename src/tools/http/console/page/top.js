@@ -1,36 +1,39 @@
 
-// Who causes the load, and the limits on clients. The admin commands `top` and `limit` do the work.
+// Who causes the load, and the limits on clients. The admin command `top` does the work.
 
 /** A smaller share may rest on a single sample. */
 const SHARE_MIN = 0.005;
 
-function limitDialog(client, current, done) {
-  const rate = (name, label, hint) => field(label, h("input", { name, value: current?.[name], autofocus: name === "requests" }), hint);
+/** A client chooses its own name, so a shell must not interpret it. */
+const shellWord = (text) => (/^[\w.:=@/-]+$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`);
+
+/** Shows the command that changes a limit. The page itself could change it only on this member. */
+function limitDialog(title, client, change, note) {
+  const isSecure = location.protocol === "https:";
+  const server = `${location.hostname}:${location.port || (isSecure ? 443 : 80)}`;
+  const line = `zoo-server limit ${shellWord(client)} --server ${shellWord(server)}${isSecure ? " --tls" : ""} ${change}`;
   openDialog({
-    title: "Limit this client",
-    action: "Limit",
+    title,
     content: [
-      h("p.muted", null, h("span.code", null, client), " · on this server, until it restarts. Requests wait, and none is rejected."),
-      h("div.pair", null, rate("requests", "Requests per second", "For example 1000 or 5k."), rate("bytes", "Bytes per second", "For example 2M.")),
+      h("p.muted", null, note),
+      field("Copy this command", h("textarea.code", { readonly: true, autofocus: true, rows: 3, onfocus: (event) => event.target.select() }, line),
+        "It acts on all members. If you need a login, add --auth."),
     ],
-    submit: ({ requests, bytes }) => command("limit", { body: { client, requests: requests.trim() || null, bytes: bytes.trim() || null } }).then(done),
   });
 }
 
-const removeLimitDialog = (client, done) =>
-  openDialog({
-    title: "Remove this limit?",
-    action: "Remove",
-    content: h("p.muted", null, h("span.code", null, client), " · on this server."),
-    submit: () => command("limit", { body: { client, remove: true } }).then(done),
-  });
+const limitButton = ({ client }) =>
+  button("Limit…", () => limitDialog("Limit this client", client, "--requests 1k", "Its requests wait, and none is rejected. Choose a rate per second, or use --bytes 2M."));
+
+const removeButton = ({ client }) =>
+  button("Remove…", () => limitDialog("Remove this limit", client, "--remove", "A limit from zoo.cfg returns when the member restarts."));
 
 function topView() {
   let [top, failure, user, sort, seconds] = [null, null, null, "requests", 10];
   const element = h("div.stack", null, empty("Loading…"));
   const { reload, refresh } = loader(async () => {
     user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : null));
-    return command("top", { query: { seconds, ensemble: true } });
+    return command("top", { seconds, ensemble: true });
   }, (loaded, error) => (([top, failure] = [loaded, error]), render()));
 
   const memberOf = (id) => model.state?.members.find((member) => member.id === String(id));
@@ -43,11 +46,8 @@ function topView() {
     { title: "Operation", cell: (row) => row.operation },
     { title: "Path", cell: pathCell },
   ];
-  const limitOf = (client) => top.limits.find((limit) => limit.client === client && isHere(limit.server));
-  const clientColumns = () => [CLIENT, top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, {
-    title: "Action",
-    cell: (row) => (row.servers.length === 0 || row.servers.some(isHere) ? button("Limit", () => limitDialog(row.client, limitOf(row.client), reload)) : null),
-  }].filter(Boolean);
+  const clientColumns = () =>
+    [CLIENT, top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, { title: "Action", cell: limitButton }].filter(Boolean);
 
   function loadCard(title, columns, rows) {
     const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
@@ -62,7 +62,7 @@ function topView() {
     { title: "Server", cell: (row) => row.server && serverLink(row.server) },
     { title: "Requests/s", isNumber: true, cell: (row) => count(row.requests) },
     { title: "Bytes/s", isNumber: true, cell: (row) => count(row.bytes) },
-    { title: "Action", cell: (row) => (isHere(row.server) ? button("Remove", () => removeLimitDialog(row.client, reload)) : null) },
+    { title: "Action", cell: removeButton },
   ], top.limits));
 
   const nearlyFullCard = () => card("Nearly full", null, table("Nearly full", [
@@ -86,7 +86,7 @@ function topView() {
       top.clients.some((row) => !row.client.startsWith("ip:")) && loadCard("Addresses", clientColumns(), top.addresses),
       card("Largest subtrees", null, table("Largest subtrees", [PATH,
         { title: "Znodes", isNumber: true, cell: (row) => count(row.znodes) }, { title: "Data", isNumber: true, cell: (row) => size(row.bytes) }], top.subtrees)),
-      h("p.footnote", null, "The figures are estimates from samples. A path with /* stands for the rest below it. A limit applies only to this server; zoo-server limit sets it on all."));
+      h("p.footnote", null, "The figures are estimates from samples. A path with /* stands for the rest below it."));
   }
   return { element, open: reload, update: refresh };
 }

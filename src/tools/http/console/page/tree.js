@@ -65,6 +65,36 @@ const aclCard = (znode, editButton) =>
     { title: "Permissions", cell: (entry) => h("span.permissions", null, permissionNames(entry.perms)) },
   ], znode.acl));
 
+function quotaCell({ used, soft, hard }, format) {
+  const limit = hard ?? soft;
+  if (limit == null) return h("div.usage", null, h("span", null, format(used)), h("small", null, "no limit"));
+  const [isFull, isOver] = [hard != null && used >= hard, soft != null && used > soft];
+  const kind = hard == null ? "soft limit" : "hard limit";
+  const note = isFull ? "hard limit reached" : isOver ? "soft limit exceeded" : kind;
+  const level = isFull ? "critical" : isOver && "degraded";
+  return h("div.usage", null, h("span", null, `${format(used)} of ${format(limit)}`), h("small", { class: level }, note), meter(used / Math.max(1, limit), level));
+}
+
+/** All quotas. The card is hidden while the user can see none. */
+function quotasCard() {
+  const list = pagedList({
+    label: "Filter quotas",
+    async load(wanted) {
+      const page = await api("quotas", wanted);
+      element.hidden = page.total === 0 && !wanted.filter;
+      return page;
+    },
+    render: (rows) => table("Quotas", [
+      { title: "Path", cell: (row) => pathLink(row.path) },
+      { title: "Znodes", cell: (row) => quotaCell(row.count, count) },
+      { title: "Data", cell: (row) => quotaCell(row.bytes, size) },
+    ], rows),
+  });
+  const element = h("div.stack", { hidden: true }, card("Quotas", list.filter, list.element),
+    h("p.footnote", null, "A soft limit only logs a warning. A hard limit rejects writes if enforceQuota is set."));
+  return { ...list, element };
+}
+
 function treeView() {
   let [path, listed, format, user, znode, failure] = ["/", null, null, null, null, null];
   const [crumbs, account, details, listTitle] = [h("nav.crumbs.code", { "aria-label": "Path" }), h("div.actions"), h("div.stack"), h("span")];
@@ -77,8 +107,9 @@ function treeView() {
   });
   const target = h("input.code", { name: "path", placeholder: "Go to /path", "aria-label": "Go to path", spellcheck: "false", autocapitalize: "none" });
   const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), show(typedPath(target)), (target.value = "")) }, target);
+  const quotas = quotasCard();
   const sidebar = card(listTitle, children.filter, children.element);
-  const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, h("a", { href: link("search") }, "Find by name"), account)), h("div.browser", null, sidebar, details));
+  const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, h("a", { href: link("search") }, "Find by name"), account)), h("div.browser", null, sidebar, details), quotas.element);
 
   const { reload, refresh } = loader(async () => {
     user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
@@ -93,6 +124,8 @@ function treeView() {
       [listed, children.filter.value] = [parent, ""];
       children.restart();
     } else if (!sidebar.hidden && !isUnchanged) children.reload();
+    if (sidebar.hidden) quotas.element.hidden = true;
+    else if (!isUnchanged) quotas.reload();
     renderAccount();
     if (!isUnchanged) render();
   });
@@ -146,7 +179,7 @@ function treeView() {
     patch(crumbs, breadcrumbs(path));
     reload();
   }
-  return { element, open, update: () => (refresh(), sidebar.hidden || children.refresh()) };
+  return { element, open, update: () => (refresh(), sidebar.hidden || [children, quotas].forEach((list) => list.refresh())) };
 }
 
 /** A search is costly, so its result is not refreshed. */
