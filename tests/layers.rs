@@ -9,6 +9,7 @@ const CRATES: [&str; 3] = ["core", "runtime", "tools"];
 
 /// Each top-level module and its layer. Keep `src/guide/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
+    ("count", 0),
     ("ids", 0),
     ("random", 0),
     ("time", 0),

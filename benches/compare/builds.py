@@ -24,7 +24,7 @@ from benches.compare.lib.sides import One, Three
 
 KEYS, DATA = 1000, 100
 SETUPS = (("one server", One, ("get", "set", "create")), ("three servers", Three, ("set",)))
-LOAD = {"keys": KEYS, "data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s", "reuse": True, "keep": True}
+LOAD = {"data": DATA, "connections": 32, "outstanding": 32, "warm_up": "0s", "duration": "3s", "reuse": True, "keep_znodes": True}
 
 
 def measure(load, binaries, setup, workloads):
@@ -36,7 +36,8 @@ def measure(load, binaries, setup, workloads):
             hosts[build] = running.enter_context(setup("zoo")).hosts
             load.prepare(hosts[build], keys=KEYS, data=DATA)
         for work in workloads:
-            results = results_of([load.start(work, hosts[build], name=build, **LOAD) for build in hosts])
+            keys = None if work == "create" else KEYS
+            results = results_of([load.start(work, hosts[build], name=build, keys=keys, **LOAD) for build in hosts])
             yield work, {build: result["per_second"] for build, result in zip(hosts, results)}
 
 

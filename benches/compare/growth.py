@@ -50,7 +50,7 @@ class Dimension:
             "connections": 32,
             "outstanding": 32,
             "reuse": True,
-            "keep": True,
+            "keep_znodes": True,
             **options,
         }
         return self.load.run(work, hosts, name=f"growth {label}", **options)
@@ -85,7 +85,7 @@ class Connections(Dimension):
                         keys=1000,
                         data=100,
                         reuse=True,
-                        keep=True,
+                        keep_znodes=True,
                     )
                     time.sleep(1.5)  # during the warm-up; if connections are still missing then, the figure is visibly too low
                     held = server.resident_bytes()

@@ -4,7 +4,6 @@
 
 mod client;
 
-use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Barrier, Mutex, OnceLock};
@@ -41,7 +40,7 @@ enum Workload {
 #[derive(Parser)]
 struct Args {
     workload: Option<Workload>,
-    #[arg(long, value_delimiter = ',', default_value = "127.0.0.1:2379")]
+    #[arg(long = "server", value_delimiter = ',', default_value = "127.0.0.1:2379")]
     hosts: Vec<String>,
     #[arg(long, alias = "watchers", default_value_t = 32)]
     connections: usize,
@@ -62,7 +61,7 @@ struct Args {
     #[arg(long, value_parser = humantime::parse_duration, default_value = "2s")]
     warm_up: Duration,
     #[arg(long)]
-    json: Option<PathBuf>,
+    json: bool,
     /// Passed by cargo, and ignored.
     #[arg(long, hide = true)]
     bench: bool,
@@ -235,7 +234,10 @@ fn run(mut args: Args, workload: Workload) -> Result<()> {
     };
     let threads: Vec<_> = (0..run.args.threads).map(spawn).collect();
     threads.into_iter().try_for_each(|thread| thread.join().expect("no thread panics"))?;
-    Ok(run.args.json.iter().try_for_each(|file| std::fs::write(file, run.to_json().to_string()))?)
+    if run.args.json {
+        println!("{}", run.to_json());
+    }
+    Ok(())
 }
 
 fn main() -> ExitCode {

@@ -11,7 +11,7 @@
 
 mod responder;
 
-use std::process::{Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, Output};
 
 use clap::Parser;
 use serde_json::Value;
@@ -77,24 +77,20 @@ fn measure(
     seconds: u64,
 ) -> Result<(f64, f64), String> {
     let responder = Responder::start(Some(theirs), Character::default()).map_err(|error| error.to_string())?;
-    let json = std::env::temp_dir().join(format!("zoo-generator-{}.json", std::process::id()));
     let mut command = Command::new(env!("CARGO_BIN_EXE_zoo-server"));
     command
         .args(["bench", workload, "--quiet", "--warm-up", "1s", "--duration", &format!("{seconds}s")])
-        .args(["--hosts", &responder.address().to_string(), "--connections", &connections.to_string()])
-        .args(["--outstanding", &outstanding.to_string(), "--json"])
-        .arg(&json)
-        .stdout(Stdio::null());
+        .args(["--server", &responder.address().to_string(), "--connections", &connections.to_string()])
+        .args(["--outstanding", &outstanding.to_string(), "--json"]);
     // Start the load generator from a thread that is pinned to the core `ours`. A child process starts on the core of
     // the thread that spawns it.
-    let done = spawn_thread("spawner", Some(ours), move || command.status()).map_err(|error| error.to_string())?;
-    let status = done.join().expect("the spawner ends").map_err(|error| error.to_string())?;
+    let done = spawn_thread("spawner", Some(ours), move || command.output()).map_err(|error| error.to_string())?;
+    let Output { status, stdout, stderr } =
+        done.join().expect("the spawner ends").map_err(|error| error.to_string())?;
     if !status.success() {
-        return Err(format!("{workload}: the generator ended with {status}"));
+        return Err(format!("{workload}: the generator ended with {status}: {}", String::from_utf8_lossy(&stderr)));
     }
-    let text = std::fs::read_to_string(&json).map_err(|error| error.to_string())?;
-    let _ = std::fs::remove_file(&json);
-    let run: Value = serde_json::from_str(&text).map_err(|error| error.to_string())?;
+    let run: Value = serde_json::from_slice(&stdout).map_err(|error| error.to_string())?;
     let figure = |name: &str| run[name].as_f64().ok_or_else(|| format!("no {name}"));
     let rate = figure("per_second")?;
     Ok((rate, rate / figure("generator_cores")?.max(1e-9)))

@@ -5,6 +5,7 @@
 //!
 //! This crate is internal, and may change at any time. The supported API is the crate `zoo_server`.
 
+pub mod count;
 pub mod election;
 pub mod ids;
 pub mod latency;

@@ -4,7 +4,6 @@
 #[path = "../../benches/generator/responder.rs"]
 mod responder;
 
-use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::process::ExitStatusExt;
@@ -19,7 +18,7 @@ use responder::{Character, Responder};
 /// The result of a run.
 struct Ran {
     code: Option<i32>,
-    stdout: String,
+    /// It has the table too.
     stderr: String,
     /// The output of `--json`, if any.
     run: Value,
@@ -27,18 +26,16 @@ struct Ran {
 
 fn bench(words: &[&str]) -> Ran {
     let folder = tempfile::tempdir().expect("a folder");
-    let json = folder.path().join("run.json");
     let mut command = Command::new(env!("CARGO_BIN_EXE_zoo-server"));
     command.arg("bench").args(words).current_dir(folder.path()).stdin(Stdio::null());
-    if words.first() != Some(&"report") {
-        command.arg("--json").arg(&json);
+    if words.first() != Some(&"report") && !words.contains(&"--prepare-only") {
+        command.arg("--json");
     }
     let Output { status, stdout, stderr } = command.output().expect("the program starts");
     Ran {
         code: status.code(),
-        stdout: String::from_utf8(stdout).expect("text"),
         stderr: String::from_utf8(stderr).expect("text"),
-        run: fs::read_to_string(&json).map_or(Value::Null, |text| serde_json::from_str(&text).expect("JSON")),
+        run: if stdout.is_empty() { Value::Null } else { serde_json::from_slice(&stdout).expect("only JSON") },
     }
 }
 
@@ -55,7 +52,7 @@ fn against(character: Character, words: &[&str]) -> Ran {
     let run = |duration: &[&str]| {
         let responder = Responder::start(None, character.clone()).expect("it starts");
         let hosts = responder.address().to_string();
-        bench(&[&["get", "--hosts", &hosts, "--warm-up", "0", "--connections", "4"], words, duration].concat())
+        bench(&[&["get", "--server", &hosts, "--warm-up", "0", "--connections", "4"], words, duration].concat())
     };
     if words.contains(&"--duration") { run(&[]) } else { long_enough(1000, |duration| run(&["--duration", duration])) }
 }
@@ -67,8 +64,8 @@ fn number(value: &Value) -> f64 {
 #[test]
 fn a_good_server_is_measured() {
     let ran = against(Character::default(), &["--name", "good"]);
-    assert_eq!(ran.code, Some(0), "{}{}", ran.stdout, ran.stderr);
-    assert!(ran.stdout.starts_with("good: "), "{}", ran.stdout);
+    assert_eq!(ran.code, Some(0), "{}", ran.stderr);
+    assert!(ran.stderr.lines().any(|line| line.starts_with("good: ")), "{}", ran.stderr);
     let run = &ran.run;
     assert_eq!((run["format"].as_str(), run["name"].as_str()), (Some("zoo-bench-1"), Some("good")));
     let operations = number(&run["operations"]);
@@ -87,42 +84,42 @@ fn a_good_server_is_measured() {
 #[test]
 fn threads_and_small_data() {
     let ran = against(Character { data_len: 5, ..Character::default() }, &["--threads", "3", "--data", "5"]);
-    assert_eq!(ran.code, Some(0), "{}{}", ran.stdout, ran.stderr);
+    assert_eq!(ran.code, Some(0), "{}", ran.stderr);
 }
 
 #[test]
 fn wrong_data_fails_the_run() {
     let ran = against(Character { wrong_each: 100, ..Character::default() }, &[]);
-    assert_eq!(ran.code, Some(1), "{}", ran.stdout);
+    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
     assert!(number(&ran.run["wrong"]) > 0.0);
-    assert!(ran.stdout.contains("wrong data for this key"), "{}", ran.stdout);
+    assert!(ran.stderr.contains("wrong data for this key"), "{}", ran.stderr);
     // Data of an unexpected length also counts as wrong.
     let ran = against(Character { data_len: 50, ..Character::default() }, &[]);
-    assert_eq!((ran.code, number(&ran.run["operations"])), (Some(1), 0.0), "{}", ran.stdout);
+    assert_eq!((ran.code, number(&ran.run["operations"])), (Some(1), 0.0), "{}", ran.stderr);
 }
 
 #[test]
 fn errors_fail_the_run_and_have_names() {
     let ran = against(Character { error_each: 50, ..Character::default() }, &[]);
-    assert_eq!(ran.code, Some(1), "{}", ran.stdout);
+    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
     assert!(number(&ran.run["errors"]["NODEEXISTS"]) > 0.0, "{}", ran.run["errors"]);
-    assert!(ran.stdout.contains("NODEEXISTS"), "{}", ran.stdout);
+    assert!(ran.stderr.contains("NODEEXISTS"), "{}", ran.stderr);
 }
 
 #[test]
 fn an_out_of_order_response_closes_its_connection() {
     let ran = against(Character { out_of_order_at: 500, ..Character::default() }, &[]);
-    assert_eq!((ran.code, number(&ran.run["wrong"])), (Some(1), 1.0), "{}", ran.stdout);
-    assert!(ran.stdout.contains("response out of order"), "{}", ran.stdout);
+    assert_eq!((ran.code, number(&ran.run["wrong"])), (Some(1), 1.0), "{}", ran.stderr);
+    assert!(ran.stderr.contains("response out of order"), "{}", ran.stderr);
 }
 
 #[test]
 fn a_lost_connection_is_counted_and_reopened() {
     let ran = against(Character { close_at: 50, ..Character::default() }, &["--outstanding", "1", "--duration", "1s"]);
-    assert_eq!(ran.code, Some(1), "{}", ran.stdout);
+    assert_eq!(ran.code, Some(1), "{}", ran.stderr);
     assert_eq!(number(&ran.run["errors"]["connections lost"]), 1.0, "{}", ran.run["errors"]);
     assert_eq!(number(&ran.run["errors"]["CONNECTIONLOSS"]), 1.0, "{}", ran.run["errors"]);
-    assert!(number(&ran.run["operations"]) > 50.0, "the run continues after the loss: {}", ran.stdout);
+    assert!(number(&ran.run["operations"]) > 50.0, "the run continues after the loss: {}", ran.stderr);
 }
 
 #[test]
@@ -133,18 +130,18 @@ fn latencies_at_a_fixed_rate_include_server_pauses() {
     };
     let words = ["--duration", "3s", "--outstanding", "8"];
     let paced = against(still(), &[&words[..], &["--rate", "2000"]].concat());
-    assert_eq!(paced.code, Some(0), "{}", paced.stdout);
+    assert_eq!(paced.code, Some(0), "{}", paced.stderr);
     // A third of the requests were due during the pause. Their latencies are spread evenly between zero and one second.
     let latency = |ran: &Ran, name: &str| number(&ran.run["latency_us"][name]);
-    assert!(latency(&paced, "max") >= 990_000.0, "{}", paced.stdout);
-    assert!(latency(&paced, "p90") >= 550_000.0, "{}", paced.stdout);
+    assert!(latency(&paced, "max") >= 990_000.0, "{}", paced.stderr);
+    assert!(latency(&paced, "p90") >= 550_000.0, "{}", paced.stderr);
     assert!(number(&paced.run["lateness_us"]["max"]) >= 900_000.0, "{}", paced.run["lateness_us"]);
     // Every due request is either answered or reported as never sent.
     let seen = number(&paced.run["by_operation"]["get"]["operations"]) + number(&paced.run["unsent"]);
     assert!((5900.0..6100.0).contains(&seen), "{seen}");
     // Without `--rate`, nothing is sent during the pause, so only the requests already in flight are slow.
     let closed = against(still(), &words);
-    assert!(latency(&closed, "max") >= 900_000.0 && latency(&closed, "p90") < 500_000.0, "{}", closed.stdout);
+    assert!(latency(&closed, "max") >= 900_000.0 && latency(&closed, "p90") < 500_000.0, "{}", closed.stderr);
 }
 
 #[test]
@@ -154,14 +151,14 @@ fn a_rate_that_is_too_high_is_reported() {
         Character { pause: Some((Duration::from_millis(500), Duration::from_millis(1500))), ..Character::default() };
     let ran = against(still, &["--duration", "1s", "--outstanding", "2", "--rate", "1000"]);
     assert!(number(&ran.run["unsent"]) > 300.0, "{}", ran.run["unsent"]);
-    assert!(ran.stdout.contains("were due but never sent"), "{}", ran.stdout);
-    assert!(number(&ran.run["latency_us"]["p90"]) > 300_000.0, "{}", ran.stdout);
+    assert!(ran.stderr.contains("were due but never sent"), "{}", ran.stderr);
+    assert!(number(&ran.run["latency_us"]["p90"]) > 300_000.0, "{}", ran.stderr);
 }
 
 #[test]
 fn an_unreachable_server_fails_the_run() {
     let port = TcpListener::bind("127.0.0.1:0").expect("listens").local_addr().expect("known").port();
-    let ran = bench(&["get", "--hosts", &format!("127.0.0.1:{port}")]);
+    let ran = bench(&["get", "--server", &format!("127.0.0.1:{port}")]);
     assert_eq!(ran.code, Some(1));
     assert!(ran.stderr.contains(&format!("cannot connect to 127.0.0.1:{port}")), "{}", ran.stderr);
 }
@@ -179,7 +176,7 @@ fn invalid_arguments_are_rejected() {
         (&["watch", "--threads", "2"][..], "one thread"),
         (&["lock", "--threads", "2"][..], "one thread"),
         (&["election", "--rate", "5"][..], "omit --rate"),
-        (&["get", "--hosts", "a:1/path"][..], "--root"),
+        (&["get", "--server", "a:1/zookeeper"][..], "is reserved"),
         (&["get", "--duration", "0"][..], "greater than zero"),
         (&["report"][..], "required"),
         (&["report", "absent.json", "-o", "x.html"][..], "absent.json"),
@@ -253,14 +250,19 @@ fn every_workload_succeeds_and_cleans_up() {
     let hosts = format!("127.0.0.1:{}", server.port);
     let before = server.tells("zk_znode_count");
     for workload in WORKLOADS {
-        let small = ["--hosts", &hosts, "--warm-up", "100ms", "--keys", "200", "--watchers", "20"];
+        let small = ["--server", &hosts, "--warm-up", "100ms"];
         // Keep few requests in flight, so that even a slow machine answers them within the short run.
-        let few = ["--connections", "4", "--outstanding", "4"];
+        let few: &[&str] = match workload {
+            "watch" => &["--watchers", "20"],
+            "session" | "connect" => &["--connections", "4"],
+            "create" | "ephemeral" => &["--connections", "4", "--outstanding", "4"],
+            _ => &["--connections", "4", "--outstanding", "4", "--keys", "200"],
+        };
         for paced in [&[][..], &["--rate", "500", "--server-stages"]] {
             let ran = long_enough(1, |duration| {
-                bench(&[&[workload, "--duration", duration][..], &small, &few, paced].concat())
+                bench(&[&[workload, "--duration", duration][..], &small, few, paced].concat())
             });
-            assert_eq!(ran.code, Some(0), "{workload} {paced:?}: {}{}", ran.stdout, ran.stderr);
+            assert_eq!(ran.code, Some(0), "{workload} {paced:?}: {}", ran.stderr);
         }
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_ephemerals_count"), 0, "{workload} has left ephemerals");
@@ -276,9 +278,19 @@ fn the_recipes_grant_in_turn_and_clean_up() {
     let before = server.tells("zk_znode_count");
     for (workload, contenders) in [("lock", "1"), ("lock", "8"), ("election", "1"), ("election", "8")] {
         let ran = long_enough(10, |duration| {
-            bench(&[workload, "--hosts", &hosts, "--connections", contenders, "--duration", duration, "--warm-up", "0"])
+            bench(&[
+                workload,
+                "--server",
+                &hosts,
+                "--connections",
+                contenders,
+                "--duration",
+                duration,
+                "--warm-up",
+                "0",
+            ])
         });
-        assert_eq!(ran.code, Some(0), "{workload} {contenders}: {}{}", ran.stdout, ran.stderr);
+        assert_eq!(ran.code, Some(0), "{workload} {contenders}: {}", ran.stderr);
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_global_sessions"), 0, "{workload} has left sessions");
     }
@@ -290,7 +302,7 @@ fn znodes_are_prepared_once_and_used_again() {
     let server = Server::start(folder.path());
     let hosts = format!("127.0.0.1:{}", server.port);
     let with = |words: &[&str]| {
-        bench(&[words, &["--hosts", &hosts, "--keys", "5000", "--root", "/a/b", "--data", "30"]].concat())
+        bench(&[words, &["--server", &hosts, "--keys", "5k", "--root", "/a/b", "--data", "30"]].concat())
     };
     let before = server.tells("zk_znode_count");
     assert_eq!(with(&["get", "--prepare-only"]).code, Some(0));
@@ -300,8 +312,8 @@ fn znodes_are_prepared_once_and_used_again() {
     let refused = with(&[&["get"][..], &short].concat());
     assert!(refused.code == Some(1) && refused.stderr.contains("/a/b already exists"), "{}", refused.stderr);
     let again = with(&[&["mix", "--reuse", "--distribution", "zipfian"][..], &short].concat());
-    assert_eq!(again.code, Some(0), "{}{}", again.stdout, again.stderr);
-    let other = bench(&["get", "--hosts", &hosts, "--root", "/a/b", "--reuse", "--data", "31"]);
+    assert_eq!(again.code, Some(0), "{}", again.stderr);
+    let other = bench(&["get", "--server", &format!("{hosts}/a"), "--root", "/b", "--reuse", "--data", "31"]);
     assert!(other.code == Some(1) && other.stderr.contains("holds 30 bytes"), "{}", other.stderr);
     assert_eq!(server.tells("zk_znode_count"), before + 5002, "existing znodes are kept");
 }

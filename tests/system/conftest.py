@@ -168,6 +168,7 @@ def pytest_configure(config):
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     # Some tests run helper modules in processes of their own.
     os.environ["PYTHONPATH"] = ROOT
+    os.environ.pop("ZOO_CONNECT", None)  # it may name a real ensemble
     os.environ["ZOO_SERVER"] = zoo_binary()  # those may run in another folder
     if "ZOO_TEST_TMP" in os.environ:
         os.environ["PYTEST_DEBUG_TEMPROOT"] = os.environ["ZOO_TEST_TMP"]  # the parent of `tmp_path`

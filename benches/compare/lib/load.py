@@ -33,12 +33,12 @@ class Running:
     def result(self, tolerant=False):
         """Waits for the load to finish, and returns its result."""
         try:
-            out, _ = self.process.communicate(timeout=PATIENCE_SECONDS)
+            _, out = self.process.communicate(timeout=PATIENCE_SECONDS)
         except subprocess.TimeoutExpired:
             self.stop()
             raise Failed(f"{self.name}: not done within {PATIENCE_SECONDS} s") from None
         result = None
-        if os.path.exists(self.file):
+        if os.path.getsize(self.file):
             with open(self.file) as file:
                 result = json.load(file)
         if result is None or (self.process.returncode != 0 and not tolerant):
@@ -73,18 +73,17 @@ class Load:
 
     def start_command(self, work, hosts, name, options):
         file = os.path.join(self.folder, re.sub(r"[^A-Za-z0-9.]+", "-", name) + ".json")
-        if os.path.exists(file):
-            os.remove(file)
-        command = [*self.command, work, "--hosts", ",".join(hosts), "--json", file]
+        command = [*self.command, work, "--server", ",".join(hosts), "--json"]
         for key, value in options.items():
             word = "--" + key.replace("_", "-")
             if value is True:
                 command.append(word)
             elif value is not None and value is not False:
                 command += [word, str(value)]
-        process = subprocess.Popen(
-            command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, preexec_fn=die_with_parent
-        )
+        with open(file, "w") as result:
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=result, stderr=subprocess.PIPE, text=True, preexec_fn=die_with_parent
+            )
         return Running(process, file, name)
 
     def run(self, work, hosts, *, name, tolerant=False, **options):
@@ -102,7 +101,7 @@ class Load:
             self.binary,
             "bench",
             "get",
-            "--hosts",
+            "--server",
             ",".join(hosts),
             "--root",
             ROOT_ZNODE,
@@ -115,7 +114,7 @@ class Load:
             "--outstanding",
             "128",
             "--prepare-only",
-            "--keep",
+            "--keep-znodes",
             "--quiet",
         ]
         done = subprocess.run(

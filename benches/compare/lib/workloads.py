@@ -24,7 +24,7 @@ def clients(connections, outstanding=1):
 
 
 LONE_WRITE = Workload("One write at a time", "set", clients(1))
-LOCK = Workload("Lock, 8 contenders", "lock", clients(8))
+LOCK = Workload("Lock, 8 contenders", "lock", {"connections": 8})
 READS = Workload("Reads, 64 × 1", "get", clients(64))
 MANY_READERS = Workload("Reads, 10,000 × 1", "get", clients(10_000))
 WATCH = Workload("Watch events, 1,000 watchers", "watch", {"watchers": 1000})

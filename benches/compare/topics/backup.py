@@ -42,7 +42,7 @@ def recover(run):
     znodes = survivors[0].mntr()["zk_znode_count"]
     ensemble.kill(*ensemble.ids)
     begin = time.monotonic()
-    test_recover.recover(ensemble, (1, 2), "--members", "1,2")
+    test_recover.recover(ensemble, (1, 2), "--member-list", "1,2")
     ensemble.start([1, 2])
     assert all(Client(member).exists("/") and member.mntr()["zk_znode_count"] == znodes for member in survivors)
     yield row("from the first command until both serve", time.monotonic() - begin, "s", at_most=10)

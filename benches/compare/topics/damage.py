@@ -20,7 +20,7 @@ def scrub(run):
     seconds = run.size(5, 3)
 
     def measure(run, interval):
-        server, tree = run.server({"zoo.scrub.interval": interval}), ["--keys", 100_000, "--keep", "--reuse"]
+        server, tree = run.server({"zoo.scrub.interval": interval}), ["--keys", 100_000, "--keep-znodes", "--reuse"]
         with writing([server], *tree):
             wait_for("a snapshot for the scrub", lambda: data_files(server.data_folder, "snapshot."))
         before = bytes_read(server)

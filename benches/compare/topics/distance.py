@@ -34,7 +34,7 @@ def start(run, kind, round_trip_ms, members=5):
 
 def writes(ensemble, ids, connections, outstanding, warm_up, seconds):
     load = ["--connections", connections, "--outstanding", outstanding, "--warm-up", f"{warm_up}s", "--duration", f"{seconds}s"]
-    znodes = ["--root", f"/bench-{ensemble.sequence()}", "--keys", connections, "--keep"]
+    znodes = ["--root", f"/bench-{ensemble.sequence()}", "--keys", connections, "--keep-znodes"]
     return bench([ensemble[identity] for identity in ids], "set", *load, *znodes)
 
 

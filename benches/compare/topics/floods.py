@@ -18,7 +18,7 @@ def limit(run):
     """A flood that is limited to 1,000 requests/s."""
     server = run.server(KEYS | {"zoo.limit.1": "127.0.0.1 requests=1000"})
     result = bench(
-        [server], "set", "--connections", 32, "--outstanding", 100, "--keep", "--warm-up", "5s", "--duration", f"{run.size(120, 4)}s"
+        [server], "set", "--connections", 32, "--outstanding", 100, "--keep-znodes", "--warm-up", "5s", "--duration", f"{run.size(120, 4)}s"
     )
     yield row("writes", result["per_second"], "/s", at_least=900, at_most=1100)
 

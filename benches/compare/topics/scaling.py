@@ -14,7 +14,7 @@ def load(run, server, workload=MIXED, connections=20, outstanding=12):
     """Returns the rate, and the server's CPU time for a request in µs."""
     before = server.cpu_seconds(), int(server.mntr()["zk_packets_received"])
     shape = ["--connections", connections, "--outstanding", outstanding, "--warm-up", "0s", "--duration", f"{run.size(3000, 200)}ms"]
-    rate = bench([server], *workload, *shape, "--keep")["per_second"]
+    rate = bench([server], *workload, *shape, "--keep-znodes")["per_second"]
     return [rate, 1e6 * (server.cpu_seconds() - before[0]) / (int(server.mntr()["zk_packets_received"]) - before[1])]
 
 

@@ -13,7 +13,7 @@ def pipelined_writes(run, members, setup, seconds, *words):
     """Returns the mean rate, the worst second as a percentage of the median one, and the p99."""
     config = setup(run)
     servers = [run.server(config)] if members == 1 else list(run.ensemble(SAMPLE_CONFIG | config).members.values())
-    result = bench(servers, "set", "--keep", "--duration", f"{run.size(seconds, 2)}s", *words)
+    result = bench(servers, "set", "--keep-znodes", "--duration", f"{run.size(seconds, 2)}s", *words)
     if setup is with_archive:
         # An archiver that does not keep up would look cheap.
         assert all(figure(server, "gaps") == 0 for server in servers)

@@ -117,7 +117,7 @@ reported() {
 
 status() {
     local report address mode
-    report=$(zoo-server status --alone --config "$ZOOCFG" --timeout 5000 --json)
+    report=$(zoo-server status --alone --config "$ZOOCFG" --timeout 5s --json)
     [[ -n $report ]] || exit 1
     address=$(reported address)
     echo "Client port found: ${address##*:}. Client address: ${address%:*}."

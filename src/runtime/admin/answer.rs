@@ -56,7 +56,8 @@ pub fn needs(command: FourLetterCommand) -> Needs {
         FourLetterCommand::Wchc | FourLetterCommand::Wchp | FourLetterCommand::Wchs => {
             Needs { watches: true, ..nothing }
         }
-        FourLetterCommand::Apiv
+        FourLetterCommand::Admp
+        | FourLetterCommand::Apiv
         | FourLetterCommand::Csnp
         | FourLetterCommand::Ftfl
         | FourLetterCommand::Lgif
@@ -88,6 +89,7 @@ pub fn answer_too_large(command: FourLetterCommand) -> String {
 pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String {
     match command {
         FourLetterCommand::Ruok
+        | FourLetterCommand::Admp
         | FourLetterCommand::Envi
         | FourLetterCommand::Gtmk
         | FourLetterCommand::Stmk
@@ -108,6 +110,7 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
     match command {
+        FourLetterCommand::Admp => out.push_str(status.admin_port.as_deref().unwrap_or("null\n")),
         FourLetterCommand::Apiv => out.push_str(keeper::apiv(status.keeper)),
         FourLetterCommand::Csnp => out.push_str(&keeper::csnp(status.log, status.server.mode)),
         FourLetterCommand::Ftfl => out.push_str(&keeper::ftfl(status.keeper)),

@@ -1,5 +1,5 @@
 //! The commands of Apache's AdminServer (`Commands`): their names, and the fields `command` and `error` that their JSON
-//! responses share. `top` and `limit` are our own.
+//! responses share. `top`, `limit` and `transfer` are our own.
 
 use super::four_letter::FourLetterCommand;
 use super::json::{Fields, Json};
@@ -73,6 +73,7 @@ commands! {
     Stats = "stats" | "stat", Stat;
     SystemProperties = "system_properties" | "sysp", Conf;
     Top = "top", Gtmk;
+    Transfer = "transfer", Isro;
     VotingView = "voting_view", Conf;
     WatchSummary = "watch_summary" | "wchs", Wchs;
     Watches = "watches" | "wchc", Wchc;
@@ -96,6 +97,7 @@ impl Command {
                 | Self::SetTraceMask
                 | Self::SystemProperties
                 | Self::Top
+                | Self::Transfer
                 | Self::ZabState
         )
     }
@@ -112,6 +114,7 @@ impl Command {
                 | Self::Snapshot
                 | Self::ShedConnections
                 | Self::StatReset
+                | Self::Transfer
         )
     }
 

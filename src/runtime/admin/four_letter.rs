@@ -8,6 +8,8 @@ use std::collections::BTreeSet;
 /// A four-letter command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FourLetterCommand {
+    /// Our own: where the admin port is.
+    Admp,
     /// From ClickHouse Keeper: the version of its API.
     Apiv,
     /// From ClickHouse Keeper: takes a snapshot.
@@ -61,7 +63,8 @@ pub enum FourLetterCommand {
 }
 
 /// All commands.
-pub const ALL_COMMANDS: [FourLetterCommand; 25] = [
+pub const ALL_COMMANDS: [FourLetterCommand; 26] = [
+    FourLetterCommand::Admp,
     FourLetterCommand::Apiv,
     FourLetterCommand::Csnp,
     FourLetterCommand::Ftfl,
@@ -107,6 +110,7 @@ impl FourLetterCommand {
     /// The command's four bytes.
     pub const fn bytes(self) -> [u8; 4] {
         match self {
+            Self::Admp => *b"admp",
             Self::Apiv => *b"apiv",
             Self::Csnp => *b"csnp",
             Self::Ftfl => *b"ftfl",
@@ -138,6 +142,7 @@ impl FourLetterCommand {
     /// The command's name, as it is written in `4lw.commands.whitelist`.
     pub fn name(self) -> &'static str {
         match self {
+            Self::Admp => "admp",
             Self::Apiv => "apiv",
             Self::Csnp => "csnp",
             Self::Ftfl => "ftfl",
@@ -174,11 +179,12 @@ pub struct Whitelist(BTreeSet<FourLetterCommand>);
 impl Whitelist {
     /// Parses `4lw.commands.whitelist`: comma-separated names, or `*` for all. Unknown names are ignored. `srvr` is
     /// always allowed because zkServer.sh uses it. `isro` is allowed in read-only mode because clients use it.
+    /// `admp` is always allowed, so that the command line needs only a connect string.
     ///
     /// `ydld`, `rqld` and `csnp` must be named. Many files for Apache have `*`, and do not mean that any client may depose
     /// the leader or fill the disk.
     pub fn parse(list: Option<&str>, read_only_mode: bool) -> Self {
-        let mut commands = BTreeSet::from([FourLetterCommand::Srvr]);
+        let mut commands = BTreeSet::from([FourLetterCommand::Admp, FourLetterCommand::Srvr]);
         if read_only_mode {
             commands.insert(FourLetterCommand::Isro);
         }
@@ -216,13 +222,21 @@ mod tests {
     fn whitelist() {
         let default = Whitelist::parse(None, false);
         assert!(
-            ALL_COMMANDS.into_iter().all(|command| default.allows(command) == (command == FourLetterCommand::Srvr))
+            ALL_COMMANDS
+                .into_iter()
+                .all(|command| default.allows(command) == matches!(command.name(), "admp" | "srvr"))
         );
         let some = Whitelist::parse(Some(" stat , ruok,,nope"), true);
         let allowed: Vec<_> = ALL_COMMANDS.into_iter().filter(|&command| some.allows(command)).collect();
         assert_eq!(
             allowed,
-            [FourLetterCommand::Isro, FourLetterCommand::Ruok, FourLetterCommand::Srvr, FourLetterCommand::Stat]
+            [
+                FourLetterCommand::Admp,
+                FourLetterCommand::Isro,
+                FourLetterCommand::Ruok,
+                FourLetterCommand::Srvr,
+                FourLetterCommand::Stat
+            ]
         );
         let all = Whitelist::parse(Some("stat, *, rqld"), false);
         assert!(

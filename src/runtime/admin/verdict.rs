@@ -111,7 +111,7 @@ impl Ensemble<'_> {
         let (is_certain, title) = (doubt.is_none(), if doubt.is_none() { "Healthy" } else { "Serving" });
         let advice = doubt.iter().map(|_| match self.membership {
             Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
-            None => "Name the admin ports of all members, or add --alone to judge only the servers that you name.",
+            None => "Name all members with --server, or add --alone to judge only the servers that you name.",
         });
         let advice = advice.map(str::to_owned).collect();
         let reasons = vec![doubt.unwrap_or_else(|| self.all_serving())];

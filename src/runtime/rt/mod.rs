@@ -33,7 +33,7 @@
 //! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
 //! | [`child`], [`process_group`] | child processes that end with their owner |
 //! | [`script`], [`script_user`] | runs an operator's script; chooses its user |
-//! | [`clock`], [`signal`] | the time; termination signals |
+//! | [`clock`], [`signal`], [`terminal`] | the time; termination signals; single keys |
 
 pub mod allocator;
 pub mod archive_folder;
@@ -73,4 +73,5 @@ mod selftest;
 pub mod signal;
 pub mod socket;
 pub mod temp_dir;
+pub mod terminal;
 pub mod workers;

@@ -97,6 +97,11 @@ impl Inspector {
         self.shared.http_metrics.get_or_init(|| metrics);
     }
 
+    /// Sets the response to `admp`. Only the first call has an effect.
+    pub fn publish_admin_port(&self, response: &str) {
+        self.shared.admin_port.get_or_init(|| response.into());
+    }
+
     /// Publishes the state of the archive for the probes, `mntr`, the metrics and the console. Call this at startup, and
     /// after every attempt to archive. Between two calls, the lag and the ages grow by themselves.
     pub fn publish_backup(&self, status: BackupStatus) {

@@ -3,35 +3,47 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Subcommand, ValueEnum};
 use serde_json::{Value, json};
 
 use super::keys::Distribution;
 use super::op::Op;
-use crate::command::connect::ConnectArgs;
-use crate::command::units::{parse_duration, parse_rate};
+use crate::command::connect::{ConnectArgs, ServerArgs};
+use crate::command::units::{count_in, parse_duration, parse_rate};
 
 const AFTER_HELP: &str = "\
-A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time
-a request's batch was written. With --rate, requests are due at fixed intervals, and latency is measured from
+A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time \
+a request's batch was written. With --rate, requests are due at fixed intervals, and latency is measured from \
 the due time. The results therefore include server stalls (no coordinated omission).
 
-The tool creates the workload's znodes below --root and removes them afterwards. It refuses an existing root
+The tool creates the workload's znodes below --root and removes them afterwards. It refuses an existing root \
 unless --reuse is given; existing znodes are then kept.
 
 By default, a server accepts 60 connections from one address. For more, raise its maxClientCnxns.
 
 Examples:
-  zoo-server bench get                                           reads from 127.0.0.1:2181, as fast as possible
-  zoo-server bench set --connections 1 --outstanding 1           a single writer
-  zoo-server bench mix --write-percent 10 --rate 20k             latency at a fixed rate
-  zoo-server bench set --rate 5k,10k,20k --json set.json         find the highest sustained rate, then
-  zoo-server bench report set.json -o report.html                ... plot latency against throughput
-  zoo-server bench get --root /big --keys 100000 --prepare-only  fill a tree, then
-  zoo-server bench get --root /big --keys 100000 --reuse         ... read from it, as often as you like
-  zoo-server bench watch --watchers 50                           one write, fifty events
-  zoo-server bench lock --connections 16                         16 contenders for one lock
-  zoo-server bench get --hlog get.hlog                           a log to merge with those of other machines
+  # reads, as fast as possible
+  zoo-server bench get
+  # a single writer
+  zoo-server bench set --connections 1 --outstanding 1
+  # latency at a fixed rate
+  zoo-server bench mix --write-percent 10 --rate 20k
+  # find the highest sustained rate, then
+  zoo-server bench set --rate 5k,10k,20k --json > set.json
+  # ... plot latency against throughput
+  zoo-server bench report set.json -o report.html
+  # fill a tree, then
+  zoo-server bench get --root /big --keys 100k --prepare-only
+  # ... read from it, as often as you like
+  zoo-server bench get --root /big --keys 100k --reuse
+  # one write, fifty events
+  zoo-server bench watch --watchers 50
+  # 16 contenders for one lock
+  zoo-server bench lock --connections 16
+  # a log to merge with those of other machines
+  zoo-server bench get --hlog get.hlog
 
 Exit codes:
   0  all responses were correct
@@ -44,11 +56,15 @@ Exit codes:
     after_help = AFTER_HELP,
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
+    mut_arg("server", |arg| arg.alias("hosts")),
     override_usage = "zoo-server bench [OPTIONS] WORKLOAD\n       zoo-server bench report RUN.json... -o REPORT.html"
 )]
 pub(crate) struct BenchArgs {
     #[command(subcommand)]
     pub(super) command: Option<BenchCommand>,
+
+    #[command(flatten)]
+    pub(super) servers: ServerArgs,
 
     #[command(flatten)]
     pub(super) load: Option<LoadArgs>,
@@ -75,12 +91,12 @@ pub(super) enum BenchCommand {
 /// Options of `bench report`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ReportArgs {
-    /// Files written by `--json`.
+    /// Files with the output of `--json`.
     #[arg(value_name = "RUN.json", required = true)]
     pub(super) runs: Vec<PathBuf>,
 
     /// Output file: a self-contained HTML report.
-    #[arg(short, long, value_name = "REPORT.html")]
+    #[arg(short, long = "out", value_name = "PATH")]
     pub(super) output: PathBuf,
 
     /// Title of the report.
@@ -170,6 +186,28 @@ impl Workload {
     }
 }
 
+/// Fails if the command line has an option that its workload does not use.
+pub(crate) fn reject_unused_options(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let Some(&workload) = matches.get_one::<Workload>("workload") else { return Ok(()) };
+    let chooses_keys = workload.wants_keys() && workload != Workload::Watch;
+    let options = [
+        ("connections", workload != Workload::Watch),
+        ("outstanding", workload.pipelines()),
+        ("data", workload != Workload::Connect),
+        ("keys", chooses_keys || workload == Workload::Delete),
+        ("distribution", chooses_keys),
+        ("seed", chooses_keys),
+        ("write_percent", workload == Workload::Mix),
+        ("multi_ops", workload == Workload::Multi),
+        ("children", workload == Workload::Children),
+        ("watchers", workload == Workload::Watch),
+    ];
+    let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+    let Some((id, _)) = options.into_iter().find(|&(id, is_used)| !is_used && is_given(id)) else { return Ok(()) };
+    let problem = format!("the workload {} does not use --{}: omit it\n", workload.name(), id.replace('_', "-"));
+    Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem))
+}
+
 /// The options of one benchmark run.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
@@ -177,16 +215,16 @@ pub(super) struct LoadArgs {
     #[arg(value_enum, value_name = "WORKLOAD")]
     pub(super) workload: Workload,
 
-    /// Servers to connect to. The connections are spread over them.
-    #[arg(long, value_name = "HOST:PORT,...", default_value = "127.0.0.1:2181", help_heading = "Load")]
+    /// The connect string. `load` takes it from `BenchArgs::servers`.
+    #[arg(skip)]
     pub(super) hosts: String,
 
-    /// Number of connections, each with its own session.
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Load")]
+    /// Number of connections, each with its own session. They are spread over the servers.
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = count_in(1..=1_000_000), help_heading = "Load")]
     pub(super) connections: u32,
 
     /// Maximum number of requests in flight per connection.
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 32, value_parser = count_in(1..=1_000_000), help_heading = "Load")]
     pub(super) outstanding: u32,
 
     /// Total requests per second (default: as fast as the server responds). A list such as 5k,10k,20k makes one run
@@ -195,23 +233,23 @@ pub(super) struct LoadArgs {
     pub(super) rates: Vec<f64>,
 
     /// Duration of the measurement: 10s, 500ms, 2m.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
     pub(super) duration: Duration,
 
     /// How long the load runs before the measurement starts.
-    #[arg(long, value_name = "TIME", default_value = "2s", value_parser = parse_duration, help_heading = "Load")]
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = parse_duration, help_heading = "Load")]
     pub(super) warm_up: Duration,
 
     /// Number of load generator threads. One thread can send more than a million requests per second.
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1024), help_heading = "Load")]
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = count_in(1..=1024), help_heading = "Load")]
     pub(super) threads: u32,
 
     /// Bytes of data in each znode.
-    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(0..=64 << 20), help_heading = "Work")]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = count_in(0..=64 << 20), help_heading = "Work")]
     pub(super) data: u32,
 
     /// Number of znodes to use (default: 1000, or 100000 for delete).
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", value_parser = count_in(1..=100_000_000), help_heading = "Work")]
     pub(super) keys: Option<u32>,
 
     /// How the znode for each request is chosen.
@@ -219,24 +257,24 @@ pub(super) struct LoadArgs {
     pub(super) distribution: Distribution,
 
     /// For mix: percentage of writes.
-    #[arg(long, value_name = "P", default_value_t = 10, value_parser = clap::value_parser!(u32).range(0..=100), help_heading = "Work")]
+    #[arg(long, value_name = "P", default_value_t = 10, value_parser = count_in(0..=100), help_heading = "Work")]
     pub(super) write_percent: u32,
 
     /// For the multi workload: number of setData operations per request.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = count_in(1..=10_000), help_heading = "Work")]
     pub(super) multi_ops: u32,
 
     /// For the children workload: number of child znodes per key.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = count_in(1..=1_000_000), help_heading = "Work")]
     pub(super) children: u32,
 
     /// For the watch workload: number of connections that set watches. One additional connection writes. This option
     /// replaces --connections.
-    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=1_000_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = count_in(1..=1_000_000), help_heading = "Work")]
     pub(super) watchers: u32,
 
     /// Random seed; the same seed chooses the same keys.
-    #[arg(long, value_name = "N", default_value_t = 1, help_heading = "Work")]
+    #[arg(long, value_name = "NUMBER", default_value_t = 1, help_heading = "Work")]
     pub(super) seed: u64,
 
     /// Parent of all znodes that the tool creates.
@@ -244,7 +282,7 @@ pub(super) struct LoadArgs {
     pub(super) root: String,
 
     /// Keep the znodes after the run.
-    #[arg(long, help_heading = "Znodes")]
+    #[arg(long = "keep-znodes", help_heading = "Znodes")]
     pub(super) keep: bool,
 
     /// Use existing znodes, and keep them after the run.
@@ -253,15 +291,16 @@ pub(super) struct LoadArgs {
 
     /// Create the znodes and exit.
     #[arg(long, help_heading = "Znodes")]
+    #[arg(conflicts_with_all = ["rates", "duration", "warm_up", "name", "json", "hgrm", "hlog", "server_stages"])]
     pub(super) prepare_only: bool,
 
     /// Name of the run in reports.
     #[arg(long, value_name = "LABEL", help_heading = "Result")]
     pub(super) name: Option<String>,
 
-    /// Write the result as JSON. With several rates, it is a list of results.
-    #[arg(long, value_name = "FILE", help_heading = "Result")]
-    pub(super) json: Option<PathBuf>,
+    /// Print the result as JSON, and the table to standard error. With several rates, it is a list of results.
+    #[arg(long, help_heading = "Result")]
+    pub(super) json: bool,
 
     /// Write percentile files of HdrHistogram: PREFIX.hgrm, and PREFIX-OPERATION.hgrm if there are several operations.
     /// With several rates, the prefix is PREFIX-RATE.
@@ -277,7 +316,7 @@ pub(super) struct LoadArgs {
     pub(super) server_stages: bool,
 
     /// Print only the result, without progress.
-    #[arg(long, help_heading = "Result")]
+    #[arg(short, long, help_heading = "Result")]
     pub(super) quiet: bool,
 }
 

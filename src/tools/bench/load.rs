@@ -15,14 +15,16 @@ use super::args::{LoadArgs, Workload};
 use super::outcome::Outcome;
 use super::runner::{self, Failure};
 use super::{hlog, sweep};
-use crate::command::connect::ConnectArgs;
+use crate::command::connect::{ConnectArgs, ServerArgs};
 use crate::command::logging::print_text;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
 /// Returns true if there were no faults.
-pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failure> {
+pub(super) fn run(args: &LoadArgs, servers: &ServerArgs, connect: &ConnectArgs) -> Result<bool, Failure> {
+    let args = &mut LoadArgs { hosts: servers.connect_string(), ..args.clone() };
     let hosts = check(args)?;
+    let show = |text: &str| if args.json { eprint!("{text}") } else { print_text(text) };
     let credentials = connect.credentials().map_err(Failure::Usage)?;
     let stop = Arc::new(AtomicBool::new(false));
     let asked = Arc::clone(&stop);
@@ -37,18 +39,18 @@ pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failur
         ended = runner::run(step, &hosts, credentials.clone(), &stop, &mut outcomes);
         let Some(outcome) = outcomes.get(at) else { break };
         if args.rates.len() > 1 {
-            print_text(&format!("--- {}\n", outcome.title()));
+            show(&format!("--- {}\n", outcome.title()));
         }
-        print_text(&(outcome.to_table() + "\n"));
+        show(&(outcome.to_table() + "\n"));
         if ended.is_err() || stop.load(Ordering::Relaxed) {
             break;
         }
     }
     // A high rate may bring the server down. The results of the earlier rates are still of use.
     if let Some(first) = outcomes.first() {
-        print_text(&first.environment.to_text());
+        show(&first.environment.to_text());
         if args.rates.len() > 1 {
-            print_text(&sweep::to_text(&outcomes));
+            show(&sweep::to_text(&outcomes));
         }
         save(args, &outcomes)?;
     }
@@ -63,9 +65,9 @@ pub(super) fn run(args: &LoadArgs, connect: &ConnectArgs) -> Result<bool, Failur
 fn save(args: &LoadArgs, outcomes: &[Outcome]) -> Result<(), String> {
     let failed = |file: &Path, error: &dyn Display| format!("cannot write {}: {error}", file.display());
     let is_sweep = args.rates.len() > 1;
-    if let Some(file) = &args.json {
+    if args.json {
         let json = if is_sweep { outcomes.iter().map(Outcome::to_json).collect() } else { outcomes[0].to_json() };
-        fs::write(file, format!("{json:#}\n")).map_err(|error| failed(file, &error))?;
+        print_text(&format!("{json:#}\n"));
     }
     if let Some(file) = &args.hlog {
         let runs: Vec<_> = outcomes.iter().map(Outcome::to_hlog).collect();
@@ -83,14 +85,14 @@ fn save(args: &LoadArgs, outcomes: &[Outcome]) -> Result<(), String> {
     Ok(())
 }
 
-/// Does the validation that clap cannot do, and returns the hosts.
-fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
+/// Does the validation that clap cannot do, moves the root below the chroot, and returns the hosts.
+fn check(args: &mut LoadArgs) -> Result<Vec<HostPort>, Failure> {
     let usage = |words: String| Failure::Usage(words);
-    let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(format!("--hosts: {}", error.kind())))?;
-    if !connect.chroot.is_empty() {
-        return Err(usage("--hosts takes no path: use --root".to_owned()));
-    }
+    let connect = ConnectString::parse(&args.hosts).map_err(|error| usage(error.kind().to_string()))?;
     path::validate(&args.root).map_err(|error| usage(format!("--root: {error}")))?;
+    if args.root != "/" {
+        args.root.insert_str(0, &connect.chroot);
+    }
     if args.root == "/" || args.root == "/zookeeper" || args.root.starts_with("/zookeeper/") {
         return Err(usage(format!("--root: {} is reserved; choose a separate znode", args.root)));
     }
@@ -110,7 +112,7 @@ fn check(args: &LoadArgs) -> Result<Vec<HostPort>, Failure> {
     if args.duration.max(args.warm_up) > WEEK {
         return Err(usage("--duration and --warm-up must not exceed one week".to_owned()));
     }
-    let mut folders = [&args.json, &args.hgrm, &args.hlog].into_iter().filter_map(|file| file.as_ref()?.parent());
+    let mut folders = [&args.hgrm, &args.hlog].into_iter().filter_map(|file| file.as_ref()?.parent());
     if let Some(folder) = folders.find(|folder| !Path::new(".").join(folder).is_dir()) {
         return Err(usage(format!("cannot write results to {}: create that folder", folder.display())));
     }

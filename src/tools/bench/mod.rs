@@ -52,7 +52,7 @@ mod worker;
 
 use std::process::ExitCode;
 
-pub(crate) use args::BenchArgs;
+pub(crate) use args::{BenchArgs, reject_unused_options};
 
 /// There were errors or wrong answers, or the run failed.
 const EXIT_BAD: u8 = 1;
@@ -62,7 +62,7 @@ const EXIT_USAGE: u8 = 2;
 pub(crate) fn run(args: &BenchArgs) -> ExitCode {
     let done = match (&args.command, &args.load) {
         (Some(args::BenchCommand::Report(words)), _) => report::run(words),
-        (None, Some(load)) => load::run(load, &args.connect),
+        (None, Some(load)) => load::run(load, &args.servers, &args.connect),
         (None, None) => {
             Err(runner::Failure::Usage("no workload given: zoo-server bench --help lists the workloads".to_owned()))
         }

@@ -9,12 +9,14 @@ use zoo_core::ids::Zxid;
 use super::backup::BackupCommand;
 use super::certs::CertsArgs;
 use super::configure::ConfigArgs;
+use super::dev::DevArgs;
 use super::limit::LimitArgs;
 use super::purge::PurgeArgs;
 use super::sessions::SessionArgs;
+use super::survey::SurveyArgs;
 use super::top::TopArgs;
+use super::transfer::TransferArgs;
 use crate::bench::BenchArgs;
-use crate::command::connect::ConnectArgs;
 use crate::command::log_args::LogArgs;
 use crate::command::setting::parse_setting;
 use crate::command::units::{parse_duration, parse_zxid};
@@ -22,18 +24,22 @@ use crate::shell::ShellArgs;
 
 const AFTER_HELP: &str = "\
 Examples:
-  zoo-server                                one server on 127.0.0.1:2181, data in ./data
-  zoo-server run /etc/zookeeper/zoo.cfg     replace an Apache ZooKeeper server
-  zoo-server run 2181 /var/lib/zoo          client port and data folder, without a zoo.cfg
-  zoo-server run -D clientPort=0 --check    print the effective configuration and exit
-  zoo-server shell -server localhost:2181 ls /
-  zoo-server status zk1,zk2,zk3             roles and health of an ensemble
-  zoo-server top zk1                        who causes the load
-  zoo-server bench mix --rate 20000         throughput and latency of any ZooKeeper server
-  zoo-server backup list s3://bucket/zk     what an archive can restore
-  zoo-server log verify data                check the transaction log for damage and gaps
+  zoo-server                              # 127.0.0.1:2181, data in ./data
+  zoo-server dev --members 3              # an ensemble to try things out
+  zoo-server run zoo.cfg                  # replace an Apache server
+  zoo-server run 2181 /var/lib/zoo        # client port and data folder
+  zoo-server run -D clientPort=0 --check  # print the effective configuration
+  zoo-server shell --server zk1:2181 ls /
+  zoo-server status                       # roles and health of an ensemble
+  zoo-server top                          # who causes the load
+  zoo-server bench mix --rate 20k         # throughput and latency
+  zoo-server backup list s3://bucket/zk   # what an archive can restore
+  zoo-server log verify data              # check the log for damage and gaps
 
-A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves
+Every command that connects takes --server with an application's connect string. The variable ZOO_CONNECT is its \
+default, as in ZOO_CONNECT=zk1:2181,zk2:2181,zk3:2181.
+
+A running server has a web console at http://HOST:8080/ (admin.serverPort). The same port serves \
 /commands, /metrics, /health/live and /health/ready.
 
 Exit codes:
@@ -59,34 +65,38 @@ pub(super) struct Cli {
 pub(super) enum Command {
     /// Start the server.
     Run(RunArgs),
+    /// Run an ensemble on this machine, to try things out.
+    Dev(DevArgs),
     /// Interactive shell with zkCli's commands.
     Shell(ShellArgs),
-    /// Show whether a server or an ensemble is healthy. Also works with Apache ZooKeeper.
+    /// Show whether a server or an ensemble is healthy.
     Status(StatusArgs),
-    /// Show which clients, paths and operations cause the load, and which subtrees fill the tree.
+    /// Show which clients, paths and operations cause the load.
     Top(TopArgs),
-    /// Limit the requests or bytes per second of one client, in an emergency.
+    /// Limit the requests or bytes per second of one client.
     Limit(LimitArgs),
-    /// Move the leadership to another member, without an election. Clients keep their connections.
+    /// Move the leadership to another member, without an election.
     Transfer(TransferArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
-    /// Import the data of an Apache ZooKeeper server. `run` does this automatically at the first start.
+    /// Import the data of an Apache ZooKeeper server.
+    ///
+    /// `run` does this automatically at the first start.
     Import(ImportArgs),
-    /// Write the data in Apache ZooKeeper's format. Stop this server first.
+    /// Write a stopped server's data in Apache ZooKeeper's format.
     Export(ExportArgs),
     /// Back up the data, and restore it as it was at any time.
     #[command(subcommand)]
     Backup(BackupCommand),
-    /// Set a stopped member's data aside, so that it takes the leader's data at its next start.
+    /// Set a stopped member's data aside, so that it takes the leader's.
     Discard(DiscardArgs),
-    /// Continue from the surviving members after a quorum is lost for good.
+    /// Continue from the survivors after a quorum is lost for good.
     Recover(RecoverArgs),
-    /// Fill the gaps in a stopped server's damaged log from an archive or another copy of the log.
+    /// Fill the gaps in a stopped server's log from an archive or a copy.
     Repair(RepairArgs),
     /// Remove old snapshots and log segments. The server may be running.
     Purge(PurgeArgs),
-    /// Create a CA, the members' certificates and the zoo.cfg lines for TLS between servers.
+    /// Create a CA, certificates and the zoo.cfg lines for TLS.
     Certs(CertsArgs),
     /// Inspect and verify the transaction log.
     #[command(subcommand)]
@@ -94,20 +104,17 @@ pub(super) enum Command {
     /// Inspect and verify snapshots.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Print a Grafana dashboard or Prometheus alert rules.
-    #[command(subcommand)]
-    Dashboard(DashboardCommand),
-    /// Generate shell completions or man pages.
+    /// Generate a dashboard, alert rules, completions or man pages.
     #[command(subcommand)]
     Generate(GenerateCommand),
 }
 
 const STATUS_AFTER_HELP: &str = "\
+The command finds the other members and their admin ports. It also works with Apache ZooKeeper.
+
 Examples:
-  zoo-server status                                the ensemble of the server on this machine
-  zoo-server status zk1:2181,zk2:2181,zk3:2181     a connect string
-  zoo-server status zk1:8080                       an admin port, which reports more details
-  zoo-server status --json zk1,zk2,zk3 | jq -r .verdict
+  zoo-server status --server zk1:2181,zk2:2181,zk3:2181
+  zoo-server status --json | jq -r .verdict
   zoo-server status --can-stop 2 --wait && systemctl restart zoo-server
 
 Exit codes:
@@ -121,13 +128,12 @@ Exit codes:
 #[derive(Args, Clone, Debug)]
 #[command(after_help = STATUS_AFTER_HELP)]
 pub(super) struct StatusArgs {
-    /// The client ports or admin ports to query. The other members are found and queried too. A host without a port means port 2181. Without arguments, queries
-    /// 127.0.0.1:8080, and falls back to 127.0.0.1:2181 if port 8080 returns no status.
-    #[arg(value_name = "HOST:PORT,...")]
-    pub(super) servers: Vec<String>,
+    /// The earlier spelling of --server.
+    #[arg(hide = true, value_name = "HOST[:PORT],...", conflicts_with_all = ["server", "config"])]
+    pub(super) list: Option<String>,
 
     /// Query the client port of the server on this machine that this zoo.cfg configures.
-    #[arg(long, value_name = "ZOO_CFG", conflicts_with = "servers")]
+    #[arg(long, value_name = "ZOO_CFG", conflicts_with = "server")]
     pub(super) config: Option<PathBuf>,
 
     /// Judge only the named servers, and do not look for other members.
@@ -138,8 +144,8 @@ pub(super) struct StatusArgs {
     #[arg(long, value_name = "ID")]
     pub(super) can_stop: Option<i64>,
 
-    /// Repeat until the exit code would be 0. Give up after 5 minutes, or after TIME, such as 90s.
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "5m")]
+    /// Repeat until the exit code would be 0. Give up after 5 minutes, or after DURATION, such as 90s.
+    #[arg(long, value_name = "DURATION", num_args = 0..=1, default_missing_value = "5m")]
     #[arg(value_parser = parse_duration)]
     pub(super) wait: Option<Duration>,
 
@@ -147,57 +153,17 @@ pub(super) struct StatusArgs {
     #[arg(long)]
     pub(super) json: bool,
 
-    /// How long to wait for each round of responses, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 3000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(super) timeout: u32,
-
     #[command(flatten)]
-    pub(super) connect: ConnectArgs,
-}
-
-const TRANSFER_AFTER_HELP: &str = "\
-Examples:
-  zoo-server transfer                  away from the server on this machine, if it leads
-  zoo-server transfer zk1,zk2,zk3      away from the one that leads
-  zoo-server transfer --to zk2         to this server
-
-The server's 4lw.commands.whitelist must name ydld, or rqld for --to. `*` does not include them.
-Before a restart, this command is not needed: a leader transfers its leadership when it gets SIGTERM.
-
-Exit code: 0 if the server has its new role, or if none of the servers leads; 1 if the transfer failed; 2 for bad arguments.";
-
-/// Options of `transfer`.
-#[derive(Args, Clone, Debug)]
-#[command(after_help = TRANSFER_AFTER_HELP)]
-pub(super) struct TransferArgs {
-    /// Client ports. If one of these servers leads, it becomes a follower.
-    #[arg(value_name = "HOST:PORT,...", default_value = "127.0.0.1:2181")]
-    pub(super) servers: String,
-
-    /// The client port of the server that is to lead.
-    #[arg(long, value_name = "HOST:PORT", conflicts_with = "servers")]
-    pub(super) to: Option<String>,
-
-    /// How long to wait until the server has its new role, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u32).range(1..))]
-    pub(super) timeout: u32,
-
-    #[command(flatten)]
-    pub(super) connect: ConnectArgs,
-}
-
-/// Subcommands of `dashboard`.
-#[derive(Clone, Copy, Debug, Subcommand)]
-pub(super) enum DashboardCommand {
-    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
-    Grafana,
-    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
-    Alerts,
+    pub(super) survey: SurveyArgs,
 }
 
 /// Subcommands of `generate`.
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum GenerateCommand {
+    /// Print a Grafana dashboard as JSON. Load it with Dashboards > New > Import, or provision it as a file.
+    Dashboard,
+    /// Print Prometheus alert rules as YAML. Save them, and list the file under `rule_files` in prometheus.yml.
+    Alerts,
     /// Print the completion script for a shell.
     #[command(after_help = "Example:\n  source <(zoo-server generate completions bash)")]
     Completions {
@@ -245,23 +211,23 @@ pub(super) struct InspectArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
-  zoo-server log dump /var/lib/zookeeper --from 0x1a2 --to 0x1b0
-  zoo-server log dump --json --data data | jq 'select(.op == \"create\")'")]
+  zoo-server log dump /var/lib/zookeeper --from-zxid 0x1a2 --to-zxid 0x1b0
+  zoo-server log dump --json --values data | jq 'select(.op == \"create\")'")]
 pub(super) struct LogDumpArgs {
     #[command(flatten)]
     pub(super) inspect: InspectArgs,
 
     /// The first zxid to show, as 0x1f or as a decimal number.
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
-    pub(super) from: Option<Zxid>,
+    pub(super) from_zxid: Option<Zxid>,
 
     /// The last zxid to show.
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid)]
-    pub(super) to: Option<Zxid>,
+    pub(super) to_zxid: Option<Zxid>,
 
     /// Show the data itself, not only its length. The data is escaped, or base64-encoded in JSON output.
     #[arg(long)]
-    pub(super) data: bool,
+    pub(super) values: bool,
 
     /// Also show frames, the groups of records that were made durable together.
     #[arg(long)]
@@ -279,7 +245,7 @@ pub(super) struct SnapshotDumpArgs {
 
     /// Show data too (escaped; base64 in JSON), not only its length.
     #[arg(long)]
-    pub(super) data: bool,
+    pub(super) values: bool,
 }
 
 /// Options of `run`.
@@ -328,8 +294,10 @@ Examples:
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
 Examples:
-  zoo-server import --check /etc/zookeeper/zoo.cfg                   check that all data can be imported; changes nothing
-  zoo-server import --cut-at 0x1a2b /etc/zookeeper/zoo.cfg           the log is damaged after this zxid: discard the rest")]
+  # check that all data can be imported; changes nothing
+  zoo-server import --check /etc/zookeeper/zoo.cfg
+  # the log is damaged after this zxid: discard the rest
+  zoo-server import --cut-at 0x1a2b /etc/zookeeper/zoo.cfg")]
 pub(super) struct ImportArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
@@ -361,13 +329,17 @@ pub(super) enum Preferred {
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Stop all survivors first. Without --accept and --join, the command changes nothing, and shows how far this member got.
+Stop all survivors first. Without --accept and --join, the command changes nothing, and shows how far this member got. \
 --accept ends all sessions, because their clients may have seen writes that are lost.
 
 Examples:
-  zoo-server recover zoo.cfg                                        on every survivor; compare the first lines
-  zoo-server recover zoo.cfg --members 2,4 --accept 0x70001f3a0     on the survivor that got furthest
-  zoo-server recover zoo.cfg --members 2,4 --join 0x100700a1b2c3    on the others; --accept prints this command")]
+  # on every survivor; compare the first lines
+  zoo-server recover zoo.cfg
+  # on the survivor that got furthest
+  zoo-server recover zoo.cfg --member-list 2,4 --accept 0x70001f3a0
+  # on the others; --accept prints this command
+  zoo-server recover zoo.cfg --member-list 2,4 --join 0x100700a1b2c3")]
+#[command(mut_group("SessionArgs", |group| group.requires("accept").conflicts_with("join")))]
 pub(super) struct RecoverArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
@@ -382,11 +354,11 @@ pub(super) struct RecoverArgs {
 
     /// The members from now on: the id of a present one, or ID=HOST:PORT:PORT as in a server.N line. Without this
     /// option the list stays, and empty servers must replace the lost ones.
-    #[arg(long, value_name = "ID,...", requires = "action")]
+    #[arg(long = "member-list", value_name = "ID,...", requires = "action")]
     pub(super) members: Option<String>,
 
     /// Accept data that may lack writes which this member has acknowledged, or that has diverged.
-    #[arg(long, requires = "accept")]
+    #[arg(long, requires = "accept", conflicts_with = "join")]
     pub(super) even_in_doubt: bool,
 
     /// Confirm that the lost servers cannot start again with their old data. Otherwise the command asks.
@@ -411,7 +383,7 @@ pub(super) struct ExportArgs {
 /// Options of `discard`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Use it on a member that has diverged, or whose data is corrupted. It deletes nothing: zoo-1, Apache's version-2 and a
+Use it on a member that has diverged, or whose data is corrupted. It deletes nothing: zoo-1, Apache's version-2 and a \
 staged restore get the suffix .discarded. The file myid and the member list stay. You can repeat the command.
 
 If you cannot keep the server stopped, as in a pod, create the file `discard` in dataDir and restart the server.
@@ -430,7 +402,7 @@ pub(super) struct DiscardArgs {
 
 /// The arguments of `zoo-server repair`.
 #[derive(Args, Clone, Debug)]
-#[command(after_long_help = REPAIR_HELP)]
+#[command(after_help = REPAIR_HELP)]
 pub(super) struct RepairArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
@@ -445,8 +417,8 @@ pub(super) struct RepairArgs {
 }
 
 const REPAIR_HELP: &str = "\
-The log's checksums prove which transactions belong into a gap, so a wrong copy does no harm. The copy may be damaged in
-other places, and its server may be running. Nothing changes unless the repair succeeds. The old files are kept as
+The log's checksums prove which transactions belong into a gap, so a wrong copy does no harm. The copy may be damaged in \
+other places, and its server may be running. Nothing changes unless the repair succeeds. The old files are kept as \
 *.damaged. A member rarely needs this command, because it takes the leader's state by itself.";
 
 impl RunArgs {

@@ -20,6 +20,7 @@ use zoo_runtime::tls::certificate::Certificate;
 use super::EXIT_FAILED;
 use super::failure::Failure;
 use crate::command::logging::{print_error, print_text};
+use crate::command::units::parse_duration;
 
 const DAY: Duration = Duration::from_hours(24);
 const CA_DAYS: u32 = 3650;
@@ -37,7 +38,7 @@ type Result<T, E = Box<dyn Error>> = std::result::Result<T, E>;
 /// Options of `certs`.
 #[derive(Args, Clone, Debug)]
 #[command(
-    after_help = "A renewal keeps the names, --days, --crl and --install-dir of the earlier run, unless you give new ones. HOST,HOST drops the further names."
+    after_help = "A renewal keeps the names, --valid-for, --crl and --install-dir of the earlier run, unless you give new ones. HOST,HOST drops the further names."
 )]
 pub(super) struct CertsArgs {
     /// Each member's host, as in its server.N line. Separate further names or addresses of one member with commas.
@@ -45,20 +46,25 @@ pub(super) struct CertsArgs {
     members: Vec<String>,
 
     /// The folder for the files. If it has a CA already, that CA signs, and the hosts' certificates are replaced.
-    #[arg(long, value_name = "FOLDER", default_value = "certs", value_hint = ValueHint::DirPath)]
+    #[arg(short, long, value_name = "PATH", default_value = "certs", value_hint = ValueHint::DirPath)]
     out: PathBuf,
 
     /// The folder in which each member will keep its files. The lines for zoo.cfg name it. Default: /etc/zookeeper/tls.
     #[arg(long, value_name = "FOLDER", value_hint = ValueHint::DirPath)]
     install_dir: Option<PathBuf>,
 
-    /// How long the members' certificates are valid. Default: 730. A new CA is valid for ten years.
-    #[arg(long, value_parser = clap::value_parser!(u32).range(1..=i64::from(CA_DAYS)))]
-    days: Option<u32>,
+    /// How long the members' certificates are valid. Default: 730d. A new CA is valid for ten years.
+    #[arg(long, value_name = "DURATION", value_parser = parse_validity)]
+    valid_for: Option<Duration>,
 
     /// The http, https or file URL of the CA's revocation list, or none. Only certificates that name one can be revoked.
     #[arg(long, value_name = "URL", value_parser = parse_url, value_hint = ValueHint::Url)]
     crl: Option<String>,
+}
+
+fn parse_validity(text: &str) -> Result<Duration, String> {
+    let is_valid = |period: &Duration| (1..=CA_DAYS).any(|days| DAY * days == *period);
+    Some(parse_duration(text)?).filter(is_valid).ok_or_else(|| format!("expected whole days from 1d to {CA_DAYS}d"))
 }
 
 fn parse_url(text: &str) -> Result<String, &'static str> {
@@ -149,7 +155,8 @@ fn parameters(mut names: Vec<String>, args: &CertsArgs, earlier: &[Certificate])
     }
     // The validity began a day early.
     let days = like.and_then(|it| u32::try_from((it.valid.1 - it.valid.0) / DAY.as_secs() as i64 - 1).ok());
-    let mut params = valid_for(CertificateParams::new(names)?, &name, args.days.or(days).unwrap_or(DAYS_DEFAULT));
+    let asked = args.valid_for.map(|period| (period.as_secs() / DAY.as_secs()) as u32);
+    let mut params = valid_for(CertificateParams::new(names)?, &name, asked.or(days).unwrap_or(DAYS_DEFAULT));
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     // A member both accepts and opens connections.
     params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];

@@ -2,7 +2,6 @@
 //!
 //! It first asks each member whether it would accept the change. So a wrong name or missing rights change nothing.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 use std::process::ExitCode;
 
@@ -10,25 +9,25 @@ use clap::{ArgGroup, Args};
 use serde_json::{Value, json};
 use zoo_core::shard::{ClientName, Limit};
 use zoo_runtime::admin::health::LimitStatus;
-use zoo_runtime::client::HostPort;
 
 use super::failure::Failure;
-use super::survey::admin::{AdminArgs, Members};
+use super::survey::SurveyArgs;
+use super::survey::admin::{Member, Members, NAME_MEMBERS, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::command::columns::printable;
 use crate::command::logging::{print_error, print_text};
 
 const AFTER_HELP: &str = "\
 Examples:
-  zoo-server limit ip:10.0.0.7 --requests 1000         on the ensemble of the server on this machine
-  zoo-server limit sasl:kafka zk1 --bytes 2M --auth digest:super:PASSWORD
-  zoo-server limit ip:10.0.0.7 --remove
+  zoo-server limit ip:10.0.0.7 --requests 1k
+  zoo-server limit sasl:kafka --bytes 2M --auth digest:super:PASSWORD
+  zoo-server limit ip:10.0.0.7 --remove --server zk1,zk2,zk3
 
-The client's requests wait, and the server rejects none. The limit replaces an earlier one of that client. It applies on each
-member separately, until that member restarts.
+The client's requests wait, and the server rejects none. The limit replaces an earlier one of that client. It applies on each \
+member separately, until that member restarts. \
 `zoo-server status` and `zoo-server top` show it.
 
-You must be the super user. Where clients need no login, your own entry with all permissions in the ACL of / is enough too.
+You must be the super user. Where clients need no login, your own entry with all permissions in the ACL of / is enough too. \
 Without a login, your certificate or your address counts.
 
 Exit code: 0 if all members have the change; 1 if one does not; 2 for bad arguments, such as an unknown client.";
@@ -57,23 +56,24 @@ pub(super) struct LimitArgs {
     force: bool,
 
     #[command(flatten)]
-    admin: AdminArgs,
+    survey: SurveyArgs,
 }
 
 pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     // clap would repeat the text, which may hold a password.
     let client = args.client.parse::<ClientName>().map_err(|error| Failure::new(EXIT_CONFIG, error, None, None))?;
-    let mut members = args.admin.members(true)?;
+    let mut members = Members::find(&args.survey, true)?;
     let body = |mode: &str| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes, "remove": args.remove, mode: true });
-    let ports = accepting(&mut members, args, &body("check"))?;
+    let changing = accepting(&mut members, args, &body("check"))?;
     let limit =
         LimitStatus { server: None, client: Some(client.to_string()), requests: args.requests, bytes: args.bytes };
     let result = if args.remove { format!("{client} has no limit any more") } else { limit.to_string() };
     let mut missing = members.missing.clone();
-    for (port, response) in ports.iter().zip(members.run(&ports, "limit", Some(&body("force")))) {
+    for (Member { address, .. }, response) in changing.iter().zip(members.run(&changing, "limit", Some(&body("force"))))
+    {
         match response {
-            Ok(_) => print_text(&format!("{port}: {result}\n")),
-            Err(problem) => missing.push((port.clone(), problem)),
+            Ok(_) => print_text(&format!("{address}: {result}\n")),
+            Err(problem) => missing.push((address.clone(), problem)),
         }
     }
     if !args.remove {
@@ -87,58 +87,32 @@ pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }))
 }
 
-/// The admin ports that need the change, if it is valid and none of them denies the right to it. Adds those that cannot take it
+/// The members that need the change, if it is valid and none of them denies the right to it. Adds those that cannot take it
 /// to the missing ones.
-fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Vec<HostPort>, Failure> {
-    let (mut ports, mut denials, mut is_known) = (Vec::new(), Vec::new(), args.force);
-    for (port, response) in members.ports.iter().zip(members.run(&members.ports, "limit", Some(body))) {
+fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Vec<Member>, Failure> {
+    let responses = members.run(&members.reached, "limit", Some(body));
+    members.check_rights(&members.reached, &responses)?;
+    let (mut changing, mut is_known) = (Vec::new(), args.force);
+    for (member, response) in members.reached.iter().zip(responses) {
         match response {
             Ok(response) => {
                 let is_limited = response["was_limited"] == true;
                 is_known |= is_limited || response["known"] == true && !args.remove;
-                ports.extend((is_limited || !args.remove).then(|| port.clone()));
+                changing.extend((is_limited || !args.remove).then(|| member.clone()));
             }
-            Err(problem) if problem.starts_with("Not auth") => denials.push((port, problem)),
-            Err(problem) => members.missing.push((port.clone(), problem)),
+            Err(problem) => members.missing.push((member.address.clone(), problem)),
         }
     }
-    let (code, problem, place, advice) = match (denials.first(), members.missing.first()) {
-        (Some((port, problem)), _) => {
-            let problem = problem.split(": log in").next().unwrap_or_default().to_owned();
-            (EXIT_FAILED, problem, Some(*port), how_to_log_in(members, &denials))
-        }
-        _ if is_known && !ports.is_empty() => return Ok(ports),
-        (_, Some((address, reason))) if ports.is_empty() => (
-            EXIT_FAILED,
-            reason.clone(),
-            Some(address),
-            "name the admin ports (admin.serverPort) of running members".into(),
-        ),
+    let (code, problem, place, advice) = match members.missing.first() {
+        _ if is_known && !changing.is_empty() => return Ok(changing),
+        Some((address, reason)) if changing.is_empty() => (EXIT_FAILED, reason.clone(), Some(address), NAME_MEMBERS),
         _ if args.remove => {
-            (EXIT_CONFIG, format!("{} has no limit", args.client), None, "`zoo-server top` lists the limits".into())
+            (EXIT_CONFIG, format!("{} has no limit", args.client), None, "`zoo-server top` lists the limits")
         }
         _ => {
             let problem = format!("no member that answers has seen {} in the last minute", args.client);
-            (EXIT_CONFIG, problem, None, "copy the name from `zoo-server top`, or add --force".into())
+            (EXIT_CONFIG, problem, None, "copy the name from `zoo-server top`, or add --force")
         }
     };
-    let [problem, advice] = [format!("nothing was changed: {problem}"), advice].map(|text| printable(&[text]));
-    Err(Failure::new(code, problem.trim_end(), place.map(|own| own as _), Some(advice.trim_end())))
-}
-
-/// Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
-fn how_to_log_in(members: &Members, denials: &[(&HostPort, String)]) -> String {
-    let entries =
-        denials.iter().filter_map(|(_, problem)| problem.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
-    let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
-    if entries.is_empty() || members.authorization.as_deref() != Some("ip") {
-        return "check the credentials. They must be the super user's, or have all permissions in the ACL of / if \
-                admin.clientControl.enabled allows that. Without --auth and ZOO_AUTH, your certificate or address counts"
-            .to_owned();
-    }
-    format!(
-        "add {entries} to the ACL of /, or log in as the super user with --auth. Only if `getAcl /` shows nothing but \
-         world:anyone, run: zoo-server shell -server {} setAcl / world:anyone:cdrwa,{entries}",
-        HostPort { port: 2181, ..denials[0].0.clone() }
-    )
+    Err(failure(code, &format!("nothing was changed: {problem}"), place, advice))
 }

@@ -71,8 +71,8 @@ impl From<io::Error> for Problem {
 fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.inspect.path)?;
     let mut disk = target.open()?;
-    let data = if args.data { Data::Whole } else { Data::Length };
-    let (from, to) = (args.from.unwrap_or(Zxid::ZERO), args.to.unwrap_or(Zxid::MAX));
+    let data = if args.values { Data::Whole } else { Data::Length };
+    let (from, to) = (args.from_zxid.unwrap_or(Zxid::ZERO), args.to_zxid.unwrap_or(Zxid::MAX));
     let mut is_valid = true;
     for log in target.logs(&mut disk)? {
         let file = log.name();
@@ -444,10 +444,10 @@ mod tests {
         assert!(is_valid, "{text}");
         assert_eq!(text.lines().filter(|line| line.contains("  create")).count(), 4, "{text}");
         assert!(text.contains("2026-11-22T14:46:48.123Z"), "{text}");
-        let (_, text) = run_command("log dump --from 0x2 --to 3 --data", dir.path());
+        let (_, text) = run_command("log dump --from-zxid 0x2 --to-zxid 3 --values", dir.path());
         assert!(text.contains("\"/c\" 10 bytes \"data of it\"") && !text.contains("\"/a\""), "{text}");
 
-        let (_, text) = run_command("log dump --json --data --frames", dir.path());
+        let (_, text) = run_command("log dump --json --values --frames", dir.path());
         let items: Vec<Value> =
             text.lines().map(|line| serde_json::from_str(line).expect("one JSON object per line")).collect();
         let records: Vec<_> = items.iter().filter(|item| item["item"] == "record").collect();
@@ -530,7 +530,7 @@ mod tests {
     #[test]
     fn snapshot_is_dumped_and_verified() {
         let dir = folder();
-        let (is_valid, text) = run_command("snapshot dump --data", dir.path());
+        let (is_valid, text) = run_command("snapshot dump --values", dir.path());
         assert!(is_valid && text.contains("znode \"/a\" 10 bytes \"data of it\" list "), "{text}");
         let (_, text) = run_command("snapshot dump --json", dir.path());
         let items: Vec<Value> =

@@ -5,13 +5,14 @@ mod args;
 mod backup;
 mod certs;
 mod configure;
-mod dashboard;
 mod describe;
+mod dev;
 mod discard;
 mod failure;
 mod fault;
 mod folder;
 mod generate;
+mod help;
 mod limit;
 mod log;
 mod machine;
@@ -28,13 +29,15 @@ mod summary;
 mod supervisor;
 mod survey;
 mod takeover;
+#[cfg(test)]
+mod tests;
 mod top;
 mod transfer;
 mod unprotected;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, FromArgMatches};
+use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use args::{Cli, Command, RunArgs};
 pub use fault::FaultInjection;
@@ -78,7 +81,7 @@ fn parse(fault_injection: FaultInjection) -> Cli {
             Cli::command().long_version(concat!(env!("CARGO_PKG_VERSION"), " (fault-injection)"))
         }
     };
-    command.try_get_matches().and_then(|matches| Cli::from_arg_matches(&matches)).unwrap_or_else(|error| {
+    help::grouped(command).try_get_matches().and_then(|matches| checked(&matches)).unwrap_or_else(|error| {
         // clap quotes an invalid value.
         let text = error.to_string();
         let masked = crate::config::without_secrets(&text);
@@ -90,6 +93,12 @@ fn parse(fault_injection: FaultInjection) -> Cli {
     })
 }
 
+/// Applies the rules that clap cannot express.
+fn checked(matches: &ArgMatches) -> Result<Cli, clap::Error> {
+    matches.subcommand_matches("bench").map_or(Ok(()), bench::reject_unused_options)?;
+    Cli::from_arg_matches(matches)
+}
+
 fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
     if matches!(command, Command::Run(_) | Command::Import(_) | Command::Export(_) | Command::Recover(_))
         && let Err(failure) = fault_injection.read_environment()
@@ -99,11 +108,12 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
     }
     match command {
         Command::Run(args) => run::run(&args),
+        Command::Dev(args) => takeover::ended(dev::run(&args)),
         Command::Shell(args) => shell::run(&args),
         Command::Status(args) => takeover::ended(status::run(&args)),
         Command::Top(args) => takeover::ended(top::run(&args)),
         Command::Limit(args) => takeover::ended(limit::run(&args)),
-        Command::Transfer(args) => transfer::run(&args),
+        Command::Transfer(args) => takeover::ended(transfer::run(&args)),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),
@@ -113,7 +123,6 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Repair(args) => repair::run(&args),
         Command::Purge(args) => purge::run(&args),
         Command::Certs(args) => takeover::ended(certs::run(&args).map(|()| ExitCode::SUCCESS)),
-        Command::Dashboard(command) => dashboard::run(command),
         Command::Generate(command) => generate::run(&command),
         Command::Log(command) => log::run(&command),
         Command::Snapshot(command) => snapshot::run(&command),

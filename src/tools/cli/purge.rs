@@ -19,6 +19,7 @@ use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::command::logging::{print_error, print_text};
 use crate::command::setting::parse_setting;
+use crate::command::units::count_in;
 use crate::config::{self, FOLDER, Source};
 
 const AFTER_HELP: &str = "\
@@ -26,7 +27,8 @@ The server may be running. A snapshot counts only if it is intact. Apache's fold
 
 Examples:
   zoo-server purge /etc/zookeeper/zoo.cfg -n 5
-  zoo-server purge /datalog /data -n 5          dataLogDir and dataDir, in the order of Apache's PurgeTxnLog
+  # dataLogDir and dataDir, in the order of Apache's PurgeTxnLog
+  zoo-server purge /datalog /data -n 5
 
 Exit codes:
   0  success, also if there was nothing to remove
@@ -46,7 +48,7 @@ pub(super) struct PurgeArgs {
     paths: Vec<PathBuf>,
 
     /// The number of snapshots to keep, at least 3. The log since the oldest of them is kept too.
-    #[arg(short = 'n', long, value_name = "COUNT", value_parser = clap::value_parser!(u32).range(i64::from(RETAINED_MIN)..))]
+    #[arg(short = 'n', long = "snapshots", value_name = "COUNT", value_parser = count_in(RETAINED_MIN..=u32::MAX))]
     keep: u32,
 
     /// Only list the files that would be removed.

@@ -29,7 +29,7 @@ pub(super) fn run(command: &SnapshotCommand) -> ExitCode {
 pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
     let target = Target::new(&args.inspect.path)?;
     let mut disk = target.open()?;
-    let data = if args.data { Data::Whole } else { Data::Length };
+    let data = if args.values { Data::Whole } else { Data::Length };
     // All snapshots are versions of the same tree, so dump only the newest unless a file is given.
     let snapshots = target.snapshots(&mut disk)?;
     let snapshot = snapshots.last().expect("there is at least one snapshot");

@@ -1,7 +1,8 @@
 //! `zoo-server top`: shows which clients, paths and operations cause the load of an ensemble.
 
-use std::io::{self, IsTerminal};
+use std::io::{self, IsTerminal, Read};
 use std::process::ExitCode;
+use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
@@ -11,12 +12,16 @@ use terminal_size::{Height, Width, terminal_size};
 use zoo_runtime::admin::top::{Key, Row, Top};
 use zoo_runtime::admin::wire;
 use zoo_runtime::client::HostPort;
+use zoo_runtime::rt::signal::{self, Signal};
+use zoo_runtime::rt::terminal::SingleKeys;
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use super::survey::admin::AdminArgs;
+use super::survey::SurveyArgs;
+use super::survey::admin::{Members, NAME_MEMBERS};
 use crate::command::columns::{aligned, grouped, printable, size};
 use crate::command::logging::print_text;
+use crate::command::units::{count_in, parse_duration};
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
 
@@ -28,11 +33,11 @@ const CLEAR: &str = "\x1b[H\x1b[2J";
 
 const AFTER_HELP: &str = "\
 Examples:
-  zoo-server top                    the ensemble of the server on this machine; Ctrl-C ends it
-  zoo-server top zk1 --sort bytes
+  zoo-server top  # refreshes until you press q
+  zoo-server top --server zk1 --sort bytes --last 1m
   zoo-server top --json | jq -r '.clients[0].client'
 
-The figures are estimates from samples. A path that ends with /* stands for the rest below it. You see a path only as far as you
+The figures are estimates from samples. A path that ends with /* stands for the rest below it. You see a path only as far as you \
 may list its ancestors.
 
 Exit code: 0 if all members are included; 1 if one is missing; 2 for bad arguments.";
@@ -45,13 +50,13 @@ pub(super) struct TopArgs {
     #[arg(long, value_enum, default_value_t = Sort::Requests)]
     sort: Sort,
 
-    /// How far to look back.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(1..=60))]
-    seconds: u8,
+    /// How far to look back, up to a minute.
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_period)]
+    last: Duration,
 
     /// The most rows in each table.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u8).range(1..=25))]
-    rows: u8,
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = count_in(1..=25), conflicts_with = "json")]
+    rows: u32,
 
     /// Print once and exit. That is the default unless the output is a terminal.
     #[arg(long)]
@@ -62,7 +67,7 @@ pub(super) struct TopArgs {
     json: bool,
 
     #[command(flatten)]
-    admin: AdminArgs,
+    survey: SurveyArgs,
 }
 
 /// In the order of `Load::measures`.
@@ -73,37 +78,78 @@ enum Sort {
     Events,
 }
 
+fn parse_period(text: &str) -> Result<Duration, &'static str> {
+    let is_valid = |period: &Duration| period.subsec_nanos() == 0 && (1..=60).contains(&period.as_secs());
+    Some(parse_duration(text)?).filter(is_valid).ok_or("expected whole seconds from 1s to 60s")
+}
+
 pub(super) fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
-    let is_live = !args.once && !args.json && io::stdout().is_terminal();
-    loop {
-        let (top, missing) = collect(args)?;
-        if args.json {
-            let missing: Vec<_> =
-                missing.iter().map(|(own, reason)| json!({ "address": own.to_string(), "reason": reason })).collect();
-            print_text(&format!("{:#}\n", wire::merged(json!({ "missing": missing }), &top)));
-        } else if is_live {
-            print_text(&format!(
-                "{CLEAR}{}",
-                printable(&fitted(|rows| lines(&top, &missing, args.sort, rows), args.rows))
-            ));
-            thread::sleep(REFRESH_PERIOD);
-            continue;
-        } else {
-            print_text(&printable(&lines(&top, &missing, args.sort, args.rows.into())));
-        }
-        return Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }));
+    if !args.once && !args.json && io::stdout().is_terminal() {
+        return show_live(args.clone());
     }
+    let (top, missing) = collect(args)?;
+    if args.json {
+        let missing: Vec<_> =
+            missing.iter().map(|(own, reason)| json!({ "address": own.to_string(), "reason": reason })).collect();
+        print_text(&format!("{:#}\n", wire::merged(json!({ "missing": missing }), &top)));
+    } else {
+        print_text(&printable(&lines(&top, &missing, args.sort, args.rows as usize)));
+    }
+    Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }))
+}
+
+/// What the live view waits for.
+enum Event {
+    Load(Box<Result<Collected, Failure>>),
+    Quit,
+    Signal(Signal),
+}
+
+/// Refreshes the screen until `q` or a signal. Another thread asks the servers, so that a silent one does not delay the end.
+fn show_live(args: TopArgs) -> Result<ExitCode, Failure> {
+    let (sender, events) = mpsc::channel();
+    let (on_signal, on_key, sort, rows) = (sender.clone(), sender.clone(), args.sort, args.rows as usize);
+    let _signals = signal::subscribe(move |signal| drop(on_signal.send(Event::Signal(signal))));
+    let keys = SingleKeys::enable();
+    if keys.is_some() {
+        thread::spawn(move || {
+            io::stdin().lock().bytes().map_while(Result::ok).any(|key| key == b'q') && on_key.send(Event::Quit).is_ok()
+        });
+    }
+    thread::spawn(move || {
+        while sender.send(Event::Load(Box::new(collect(&args)))).is_ok() {
+            thread::sleep(REFRESH_PERIOD);
+        }
+    });
+    let mut is_complete = false;
+    for event in events {
+        match event {
+            Event::Load(load) => {
+                let (top, missing) = (*load)?;
+                is_complete = missing.is_empty();
+                print_text(&format!("{CLEAR}{}", printable(&fitted(|rows| lines(&top, &missing, sort, rows), rows))));
+            }
+            Event::Quit => break,
+            Event::Signal(signal) => {
+                drop(keys);
+                signal::die_of(signal);
+            }
+        }
+    }
+    Ok(ExitCode::from(if is_complete { 0 } else { EXIT_FAILED }))
 }
 
 /// The load of all members, and the addresses that are missing from it.
-fn collect(args: &TopArgs) -> Result<(Top, Vec<(HostPort, String)>), Failure> {
-    let members = args.admin.members(false)?;
+type Collected = (Top, Vec<(HostPort, String)>);
+
+fn collect(args: &TopArgs) -> Result<Collected, Failure> {
+    let members = Members::find(&args.survey, false)?;
     let (mut all, mut missing) = (Top::default(), members.missing.clone());
-    let responses = members.run(&members.ports, &format!("top?seconds={}", args.seconds), None);
-    for (port, response) in members.ports.iter().zip(responses) {
+    let responses = members.run(&members.reached, &format!("top?seconds={}", args.last.as_secs()), None);
+    for (member, response) in members.reached.iter().zip(responses) {
         match response.and_then(|own| serde_json::from_value(own).map_err(|error| error.to_string())) {
             Ok(top) => all.merge(top),
-            Err(problem) => missing.push((port.clone(), problem)),
+            Err(problem) => missing.push((member.address.clone(), problem)),
         }
     }
     for rows in [&mut all.clients, &mut all.addresses, &mut all.details, &mut all.paths, &mut all.operations] {
@@ -117,12 +163,11 @@ fn collect(args: &TopArgs) -> Result<(Top, Vec<(HostPort, String)>), Failure> {
 }
 
 /// As many rows in each table as the terminal has space for.
-fn fitted(lines: impl Fn(usize) -> Vec<String>, rows: u8) -> Vec<String> {
+fn fitted(lines: impl Fn(usize) -> Vec<String>, rows: usize) -> Vec<String> {
     let (width, height) =
         terminal_size().map_or((usize::MAX, usize::MAX), |(Width(x), Height(y))| (x.into(), y.into()));
     let needed = |lines: &[String]| lines.iter().map(|line| line.chars().count().div_ceil(width).max(1)).sum::<usize>();
-    let mut lines =
-        (2..=rows.into()).rev().map(&lines).find(|lines| needed(lines) < height).unwrap_or_else(|| lines(1));
+    let mut lines = (2..=rows).rev().map(&lines).find(|lines| needed(lines) < height).unwrap_or_else(|| lines(1));
     while needed(&lines) >= height && lines.pop().is_some() {}
     lines
 }
@@ -130,9 +175,7 @@ fn fitted(lines: impl Fn(usize) -> Vec<String>, rows: u8) -> Vec<String> {
 fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize) -> Vec<String> {
     let mut lines: Vec<_> = missing.iter().map(|(address, reason)| format!("MISSING {address}: {reason}")).collect();
     if top.seconds == 0.0 {
-        lines.push(
-            "Name the admin port (admin.serverPort) of a running member. If it needs a login, add --auth.".to_owned(),
-        );
+        lines.push(format!("What to do: {NAME_MEMBERS}. If they need a login, add --auth."));
         return lines;
     }
     let [requests, bytes, events] = figures(top.total.measures());

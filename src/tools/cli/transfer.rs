@@ -1,118 +1,101 @@
-//! `zoo-server transfer`: moves the leadership with `ydld` or `rqld`, and waits for the result.
+//! `zoo-server transfer`: moves the leadership with the admin command of that name, and waits for the result.
 
-use std::io::ErrorKind;
 use std::process::ExitCode;
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{slice, thread};
 
-use zoo_core::replica::TransferRefused;
-use zoo_runtime::admin::srvr::Srvr;
-use zoo_runtime::admin::{FourLetterCommand, answer_not_allowed};
-use zoo_runtime::client::{self, ConnectString, HostPort};
-use zoo_runtime::tls::Connector;
+use clap::Args;
+use serde_json::json;
+use zoo_core::ids::ServerId;
+use zoo_core::replica::message::ServingState;
+use zoo_runtime::client::HostPort;
 
-use super::args::TransferArgs;
 use super::failure::Failure;
+use super::survey::SurveyArgs;
+use super::survey::admin::{Member, Members, NAME_MEMBERS, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::command::logging::print_text;
-
-/// How long one server may take to respond. A server that is down must not use up the time of the others.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+use crate::command::units::parse_duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) fn run(args: &TransferArgs) -> ExitCode {
-    match transfer(args) {
-        Ok(result) => {
-            print_text(&format!("{result}\n"));
-            ExitCode::SUCCESS
+const AFTER_HELP: &str = "\
+Examples:
+  zoo-server transfer  # the leader chooses its successor
+  zoo-server transfer --to-member 2 --server zk1,zk2,zk3
+
+Clients keep their connections. You need the same rights as for `zoo-server limit`. Before a restart, this command is not \
+needed: a leader transfers its leadership when it gets SIGTERM.
+
+Exit code: 0 if the member has its new role; 1 if the transfer failed; 2 for bad arguments.";
+
+/// Options of `transfer`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = AFTER_HELP)]
+pub(super) struct TransferArgs {
+    /// The member that is to lead. `zoo-server status` shows the ids.
+    #[arg(long, value_name = "ID")]
+    to_member: Option<i64>,
+
+    /// Move the leadership only if this member has it.
+    #[arg(long, value_name = "ID", conflicts_with = "to_member")]
+    from_member: Option<i64>,
+
+    /// How long to wait until the member has its new role.
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
+    #[arg(num_args = 0..=1, default_missing_value = "5m")]
+    wait: Duration,
+
+    #[command(flatten)]
+    survey: SurveyArgs,
+}
+
+pub(super) fn run(args: &TransferArgs) -> Result<ExitCode, Failure> {
+    let members = Members::find(&args.survey, true)?;
+    let member = choose(&members, args.to_member.or(args.from_member).map(ServerId))?;
+    let (asked, address) = (slice::from_ref(member), &member.address);
+    if args.from_member.is_some()
+        && matches!(member.health.role, Some(ServingState::Following | ServingState::Observing))
+    {
+        print_text(&format!("nothing to do: {address} does not lead\n"));
+        return Ok(ExitCode::SUCCESS);
+    }
+    let responses = members.run(asked, "transfer", Some(&json!({ "lead": args.to_member.is_some() })));
+    members.check_rights(asked, &responses)?;
+    if let Some(Err(problem)) = responses.first() {
+        return Err(failed(problem, address, "check the members with `zoo-server status`"));
+    }
+    let role = if args.to_member.is_some() { ServingState::Leading } else { ServingState::Following };
+    let begun = Instant::now();
+    loop {
+        let health = members.health(member).filter(|health| health.role == Some(role));
+        if let Some(leader) = health.and_then(|health| health.leader) {
+            print_text(&format!("{address} now serves as {}; server {} leads\n", role.name(), leader.0));
+            return Ok(ExitCode::SUCCESS);
         }
-        Err(failure) => {
-            failure.print_error();
-            ExitCode::from(failure.code)
+        if begun.elapsed() >= args.wait {
+            let problem = format!("the server does not serve as {} after {:?}", role.name(), args.wait);
+            return Err(failed(&problem, address, "read the leader's log, and run `zoo-server status`"));
         }
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
-fn transfer(args: &TransferArgs) -> Result<String, Failure> {
-    let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
-    let list = args.to.as_ref().unwrap_or(&args.servers);
-    let hosts = ConnectString::parse(list).map_err(|error| invalid(error.kind().to_string()))?.hosts;
-    let (command, mode) = match args.to {
-        Some(_) if hosts.len() > 1 => return Err(invalid("--to takes one server".to_owned())),
-        Some(_) => (FourLetterCommand::Rqld, "leader"),
-        None => (FourLetterCommand::Ydld, "follower"),
-    };
-    let (tls, mut failure) = (args.connect.credentials().map_err(invalid)?.tls, None);
-    for address in &hosts {
-        let server = Server { address, tls: tls.as_ref() };
-        match server.request(command) {
-            Ok(true) => return server.wait_for_mode(mode, Duration::from_millis(args.timeout.into())),
-            Ok(false) => {}
-            // The failure of a follower does not matter, and that of the leader matters most.
-            Err(own) => match server.mode().as_deref() {
-                Some("leader") => return Err(own),
-                Some("follower" | "observer") if args.to.is_none() => {}
-                _ => failure = failure.or(Some(own)),
-            },
-        }
+/// The member with this id, or else the leader. Without a leader, any server will do, because its refusal says why.
+fn choose(members: &Members, named: Option<ServerId>) -> Result<&Member, Failure> {
+    let newest = members.reached.iter().filter(|own| own.health.leader.is_some()).max_by_key(|own| own.health.zxid);
+    let id = named.or_else(|| newest?.health.leader);
+    if let Some(member) = members.reached.iter().find(|own| id.is_none() || own.health.id == id) {
+        return Ok(member);
     }
-    failure.map_or_else(|| Ok(format!("nothing to do: the leader is not among {list}")), Err)
+    let address = id.and_then(|id| members.address_of(id));
+    let missing = members.missing.iter().find(|(own, _)| address.is_none_or(|address| address == own));
+    Err(match missing {
+        Some((address, reason)) => failed(reason, address, NAME_MEMBERS),
+        None => failure(EXIT_CONFIG, "the ensemble has no such member", None, "`zoo-server status` shows the ids"),
+    })
 }
 
-struct Server<'a> {
-    address: &'a HostPort,
-    tls: Option<&'a Connector>,
-}
-
-impl Server<'_> {
-    fn send(&self, command: FourLetterCommand) -> std::io::Result<String> {
-        client::exchange(self.address, &command.bytes(), self.tls, RESPONSE_TIMEOUT)
-    }
-
-    fn mode(&self) -> Option<String> {
-        Some(Srvr::parse(&self.send(FourLetterCommand::Srvr).ok()?)?.mode.to_owned())
-    }
-
-    fn failure(&self, problem: &str, advice: Option<&str>) -> Failure {
-        Failure::new(EXIT_FAILED, format!("cannot transfer the leadership: {problem}"), Some(self.address), advice)
-    }
-
-    /// Returns whether a transfer has begun. `false` means that the server has no leadership to yield.
-    fn request(&self, command: FourLetterCommand) -> Result<bool, Failure> {
-        let check_port = "name the client port, not the admin port, of a running zoo-server, with --tls if it needs TLS. An Apache server \
-                          gives up its leadership only when it stops";
-        let response = self.send(command).map_err(|error| match error.kind() {
-            ErrorKind::WouldBlock | ErrorKind::TimedOut => {
-                self.failure("the server does not respond", Some(check_port))
-            }
-            _ => self.failure(&error.to_string(), Some(check_port)),
-        })?;
-        if response == answer_not_allowed(command) {
-            let name = command.name();
-            let advice = format!(
-                "add {name} to 4lw.commands.whitelist, where `*` does not include it, and restart the server. A leader \
-                 also transfers its leadership when it gets SIGTERM"
-            );
-            return Err(self.failure(&format!("the server does not allow {name}"), Some(&advice)));
-        }
-        match response.strip_prefix("Failed ").and_then(|rest| rest.strip_suffix(".\n")?.split_once(": ")) {
-            Some((_, why)) if why == TransferRefused::NotLeader.to_string() => Ok(false),
-            Some((_, why)) => Err(self.failure(why, None)),
-            None if response.starts_with("Sent ") => Ok(true),
-            None => Err(self.failure("the server does not understand the request", Some(check_port))),
-        }
-    }
-
-    fn wait_for_mode(&self, mode: &str, timeout: Duration) -> Result<String, Failure> {
-        let deadline = Instant::now() + timeout;
-        while self.mode().as_deref() != Some(mode) {
-            if Instant::now() >= deadline {
-                let problem = format!("the server does not serve as {mode} after {} ms", timeout.as_millis());
-                return Err(self.failure(&problem, Some("read the leader's log, and run `zoo-server status`")));
-            }
-            thread::sleep(POLL_INTERVAL);
-        }
-        Ok(format!("{} now serves as {mode}", self.address))
-    }
+fn failed(problem: &str, place: &HostPort, advice: &str) -> Failure {
+    failure(EXIT_FAILED, &format!("cannot transfer the leadership: {problem}"), Some(place), advice)
 }

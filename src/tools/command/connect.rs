@@ -163,6 +163,14 @@ impl ConnectArgs {
         let mut settings = self.builder().settings(&flags).map_err(|error| error.to_string())?;
         let (tls, auth) = (connector(&mut settings).map_err(|error| error.to_string())?, self.auth()?);
         let password = auth.as_ref().filter(|(scheme, _)| scheme == "sasl").and_then(|(_, both)| both.split_once(':'));
+        if tls.is_none() && self.no_hostname_check {
+            return Err("--no-hostname-check has no effect without TLS: add --tls or --cacert".to_owned());
+        }
+        if password.is_some() && (self.kerberos || self.kerberos_service.is_some() || self.jaas.is_some()) {
+            return Err(
+                "choose one SASL login: a password in --auth or ZOO_AUTH, or else --jaas or --kerberos".to_owned()
+            );
+        }
         let sasl = if let Some((user, password)) = password {
             Some((Sasl::Password(Account { user: user.to_owned(), password: password.to_owned() }), false))
         } else if self.kerberos || self.kerberos_service.is_some() && self.jaas.is_none() {

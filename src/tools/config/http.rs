@@ -109,8 +109,9 @@ fn admin_port(settings: &mut Settings, monitors: &mut Monitors, is_member: bool)
     let secured = if forced.is_some() { Transport::Secure } else { Transport::Unified };
     let transport =
         tls::admin_port(settings, monitors, forced.or(unified), client_auth)?.map_or(Transport::Plain, secured);
+    let is_default = settings.text(ADMIN_PORT).is_none();
     // As in Apache, a member keeps running without its admin port, because the quorum may need its vote.
-    Ok(AdminPort { address, is_required: settings.text(ADMIN_PORT).is_some() && !is_member, transport })
+    Ok(AdminPort { address, is_required: !is_default && !is_member, is_default, transport })
 }
 
 fn access(settings: &mut Settings, key: Key) -> Option<Access> {

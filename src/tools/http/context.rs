@@ -1,7 +1,7 @@
 //! The state that all HTTP handlers share. The handlers also query the server's status through this module, which
 //! limits the rate of those queries.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::Mutex as Queue;
@@ -48,6 +48,9 @@ pub(super) struct Context {
     pub(super) budget: Budget,
     pub(super) console: Console,
     pub(super) commands: CommandState,
+    /// The admin port's address and a mark of this process, as JSON. The client ports answer `admp` with it, and the admin
+    /// port `/admp`. If the two are equal, a command knows that it has reached both ports of one server.
+    pub(super) admin_port: OnceLock<String>,
     /// The metrics that the HTTP interfaces record. The server reports them together with its other metrics.
     metrics: Arc<Mutex<Metrics>>,
     inspector: Mutex<Option<Inspector>>,
@@ -68,6 +71,7 @@ impl Context {
             budget: Budget::default(),
             console: Console::default(),
             commands: CommandState::default(),
+            admin_port: OnceLock::new(),
             metrics: Arc::default(),
             inspector: Mutex::default(),
             queues: Mutex::default(),
@@ -77,6 +81,9 @@ impl Context {
 
     pub(super) fn attach(&self, inspector: Inspector) {
         inspector.include_metrics(self.metrics.clone());
+        if let Some(response) = self.admin_port.get() {
+            inspector.publish_admin_port(response);
+        }
         *self.inspector.lock().unwrap_or_else(PoisonError::into_inner) = Some(inspector);
     }
 

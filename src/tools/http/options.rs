@@ -129,6 +129,8 @@ pub struct AdminPort {
     pub address: SocketAddr,
     /// If true, startup fails when this port cannot be opened. If false, the server only logs a warning.
     pub is_required: bool,
+    /// Whether the operator has left the choice of the port to the server.
+    pub is_default: bool,
     /// Whether the port speaks HTTP, HTTPS or both.
     pub transport: Transport,
 }

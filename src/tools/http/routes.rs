@@ -9,7 +9,7 @@ use zoo_runtime::admin::FourLetterCommand;
 use super::commands;
 use super::console;
 use super::context::Context;
-use super::exchange::{Interface, Peer, Request, Response, empty, error_text};
+use super::exchange::{Interface, JSON, Peer, Request, Response, empty, error_text, whole};
 use super::health;
 use super::metrics;
 
@@ -26,6 +26,9 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         (Interface::Admin, "/health/live") => health::live(context, peer, &request),
         (Interface::Admin, "/health/ready") => health::ready(context, peer, &request),
         (Interface::Admin, "/ready") => health::keeper_ready(context, peer, &request),
+        (Interface::Admin, "/admp") => {
+            whole(StatusCode::OK, JSON, context.admin_port.get().cloned().unwrap_or_default())
+        }
         (_, "/metrics") => metrics::respond(context, peer, request).await,
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),
         (Interface::Admin, path) if let Some(name) = commands::name_in(path, &context.options.command_path) => {

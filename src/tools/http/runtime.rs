@@ -1,12 +1,13 @@
 //! Opens the HTTP ports, and starts and stops the thread that serves them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
 use futures_lite::future::or;
+use serde_json::json;
 use socket2::SockRef;
 use thiserror::Error;
 use tokio::runtime::{Builder, Runtime};
@@ -18,10 +19,11 @@ use super::context::Context;
 pub use super::exchange::Interface;
 use zoo_runtime::rt::limits;
 use zoo_runtime::rt::listener::{self, BindError};
+use zoo_runtime::rt::process::random;
 use zoo_runtime::server::inspector::Inspector;
 
 use super::metrics;
-use super::options::{Options, Transport};
+use super::options::{AdminPort, Options, Transport};
 use super::panics::set_survives_panic;
 use super::restorer::Restorer;
 
@@ -90,7 +92,9 @@ impl HttpServer {
             vital.spawn_on(accept::run(port, context.clone()), runtime.handle());
         }
         vital.spawn_on(metrics::slide_window(context.clone()), runtime.handle());
-        if admin_url.is_some() {
+        if let Some((_, address)) = admin_url {
+            let process = format!("{:x}", random());
+            context.admin_port.get_or_init(|| format!("{}\n", json!({ "address": address, "process": process })));
             vital.spawn_on(super::console::keep_sampling(context.clone()), runtime.handle());
         }
         let (stop, stopped) = oneshot::channel();
@@ -138,7 +142,7 @@ impl Drop for HttpServer {
 fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Transport)>, StartError> {
     let mut sockets = Vec::new();
     if let Some(admin) = &options.admin {
-        match listener::bind_for_tokio(admin.address, BACKLOG) {
+        match bind_admin_port(admin) {
             Ok(socket) => sockets.push((Interface::Admin, socket, admin.transport.clone())),
             Err(error) if admin.is_required => return Err(StartError::Bind(Interface::Admin, error)),
             Err(error) => tracing::warn!(
@@ -156,6 +160,23 @@ fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Tran
         sockets.push((Interface::Metrics, socket, transport));
     }
     Ok(sockets)
+}
+
+/// Several servers with default settings may share a host. The later ones get a free port, but only on loopback, because no
+/// firewall rule expects it.
+fn bind_admin_port(admin: &AdminPort) -> Result<listener::StdListener, BindError> {
+    let has_loopback = admin.address.ip().is_unspecified() || admin.address.ip().is_loopback();
+    match listener::bind_for_tokio(admin.address, BACKLOG) {
+        Err(error @ BindError::InUse { .. }) if admin.is_default && has_loopback => {
+            tracing::warn!(
+                target: "http",
+                %error,
+                "the default admin port is in use, taking a free port on 127.0.0.1; to choose one, set admin.serverPort"
+            );
+            listener::bind_for_tokio((Ipv4Addr::LOCALHOST, 0).into(), BACKLOG)
+        }
+        result => result,
+    }
 }
 
 /// Runs until `stopped`. `vital` has the tasks without which the ports would stop working.

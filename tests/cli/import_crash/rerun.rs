@@ -54,9 +54,9 @@ const ROWS: &[Row] = &[
     Row { probe: Some("backup verify archive"), ..row(with_two_backups, "backup prune archive --keep 0s") },
     row(|| beside_archive(Site::standalone("data")), "backup restore archive zoo.cfg"),
     row(|| beside_archive(Site::member("log")), "backup restore archive zoo.cfg"),
-    row(|| imported(Site::member("log")), "recover zoo.cfg --members 1,2 --accept 0x4 --yes"),
-    row(|| imported(Site::member("data")), "recover zoo.cfg --members 1 --accept 0x4 --yes"),
-    row(with_high_promise, "recover zoo.cfg --members 1,2 --join 0x100200000001"),
+    row(|| imported(Site::member("log")), "recover zoo.cfg --member-list 1,2 --accept 0x4 --yes"),
+    row(|| imported(Site::member("data")), "recover zoo.cfg --member-list 1 --accept 0x4 --yes"),
+    row(with_high_promise, "recover zoo.cfg --member-list 1,2 --join 0x100200000001"),
 ];
 
 fn before_import(site: Site, apache: Apache) -> Site {

@@ -64,10 +64,10 @@ fn recover_changes_nothing_if_it_refuses() {
     site.refuses("recover --join 0x6", "no new timeline").refuses("recover --join 0x1000000000000001", "far beyond");
     for (words, code, reason) in [
         ("recover --accept 0x6", 1, "not confirmed"),
-        ("recover --accept 0x6 --yes --members 2,3", 2, "is not listed"),
-        ("recover --accept 0x6 --yes --members 1,9", 2, "needs an address"),
-        ("recover --accept 0x6 --yes --members 1,1", 2, "twice"),
-        ("recover --accept 0x6 --yes --members 1=a:1:2:observer,2", 2, "must vote"),
+        ("recover --accept 0x6 --yes --member-list 2,3", 2, "is not listed"),
+        ("recover --accept 0x6 --yes --member-list 1,9", 2, "needs an address"),
+        ("recover --accept 0x6 --yes --member-list 1,1", 2, "twice"),
+        ("recover --accept 0x6 --yes --member-list 1=a:1:2:observer,2", 2, "must vote"),
     ] {
         let outcome = site.outcome(words);
         assert!(matches!(&outcome, Err((got, text)) if *got == Some(code) && text.contains(reason)), "{outcome:?}");

@@ -10,7 +10,7 @@ from pathlib import Path
 from tests.system import ROOT, TEST_ENV
 
 PROGRAMS = os.path.join(TEST_ENV, "prometheus")
-# `zoo-server dashboard alerts` prints this file.
+# `zoo-server generate alerts` prints this file.
 RULES = Path(ROOT, "src/runtime/admin/dashboard/alerts.yml")
 ALERTS = re.findall(r"- alert: (\w+)", RULES.read_text())
 

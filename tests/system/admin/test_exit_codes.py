@@ -17,15 +17,15 @@ from tests.system.lib.web import admin_address
 def test_lost_output_is_a_failure(start_admin):
     server = start_admin()
     assert Client(server).create("/a").err == OK
-    wait_for("the admin port answers", lambda: zoo_server("top", admin_address(server)).returncode == 0)
+    wait_for("the admin port answers", lambda: zoo_server("top", "--server", admin_address(server)).returncode == 0)
     for words in (
-        ["status", server.address],
-        ["top", admin_address(server)],
+        ["status", "--server", server.address],
+        ["top", "--server", admin_address(server)],
         ["shell", "-server", server.address, "ls", "/"],
         ["run", "--check", "-D", "clientPort=0"],
         ["log", "dump", server.data_folder],
-        ["dashboard", "alerts"],
-        ["bench", "get", "--hosts", server.address, "--duration", "100ms", "--warm-up", "0s", "--keys", "1"],
+        ["generate", "alerts"],
+        ["bench", "get", "--server", server.address, "--duration", "100ms", "--warm-up", "0s", "--keys", "1"],
     ):
         with open("/dev/full", "w") as full:
             done = zoo_server(*words, capture_output=False, stdout=full, stderr=-1, cwd=server.folder)

@@ -76,7 +76,7 @@ def test_top_finds_one_client_among_a_thousand(start_server):
             noisy.ask_all(Op.EXISTS, [path_watch("/app/hot", False)] * 250)
         [client.take() for client in others]
         if turn >= 100 and turn % 10 == 0:
-            found = json.loads(zoo_server("top", "--json", admin_address(server)).stdout)
+            found = json.loads(zoo_server("top", "--json", "--server", admin_address(server)).stdout)
             if (found["clients"][0]["client"], found["details"][0]["path"]) == ("ip:127.0.9.9", "/app/hot"):
                 return
     pytest.fail(f"top does not name the client and its path: {found}")
@@ -97,7 +97,7 @@ def test_a_limit_holds_and_ends_no_session(start_server, cleanup, tmp_path):
     other = Client(server, source="127.0.0.2", timeout_ms=600_000)
     with flooding([server], "--connections 32 --outstanding 100"):
         median_ms(other, 7)
-        done = zoo_server("limit", "127.0.0.1", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret")
+        done = zoo_server("limit", "127.0.0.1", "--server", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret")
         assert done.returncode == 0, done
         median_ms(other, 2)
         begun, before = time.monotonic(), writes(server)

@@ -143,7 +143,9 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
     ensemble.kill(followers[0].identity)
     for address in (admin_address(leader), leader.address):
         assert wait_status("degraded", address)["reason"] == "only 2 of 3 voters are in the quorum"
-    table = wait_for("degraded", lambda: (done := zoo_server("status", *admin)).returncode == 1 and done.stdout).splitlines()
+    table = wait_for(
+        "degraded", lambda: (done := zoo_server("status", "--server", ",".join(admin))).returncode == 1 and done.stdout
+    ).splitlines()
     assert table[0].split() == ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "IO", "NOTE"], table
     assert table[followers[0].identity].split()[3:] == ["unreachable", "-", "-", "-", "-", "connection", "refused"], table
     assert table[leader.identity].split()[1:3] == [str(leader.identity), "leader"], table
@@ -155,8 +157,8 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
         assert wait_status("unavailable", *addresses)["reason"].startswith("no quorum; 2 of 4 servers responded")
 
 
-def can_stop(identity, *words):
-    return zoo_server("status", "--timeout", "30000", "--can-stop", str(identity), *words).returncode
+def can_stop(identity, *addresses, options=()):
+    return zoo_server("status", "--timeout", "30s", "--can-stop", str(identity), *options, "--server", ",".join(addresses)).returncode
 
 
 @pytest.mark.system
@@ -170,19 +172,19 @@ def test_status_finds_the_other_members(patient_ensemble):
     one, other = [member for member in members[:3] if member is not leader]
     output = wait_status("healthy", admin_address(one))
     assert {server["id"] for server in output["others"]} == {1, 2, 3, 4} - {one.identity}, output
-    for address in (admin_address(ensemble[4]), one.address):
+    for address in (admin_address(ensemble[4]), ensemble[4].address):
         assert status(address)["verdict"] == "unknown" and status(address, options=["--alone"])["verdict"] == "healthy"
     assert [can_stop(identity, admin_address(one)) for identity in (1, 2, 3, 4, 5)] == [0, 0, 0, 0, 2]
-    assert can_stop(leader.identity, one.address) == 4
+    assert [can_stop(leader.identity, member.address) for member in (one, ensemble[4])] == [0, 4]
 
     ensemble.kill(4)
     assert "is unreachable" in status(admin_address(leader))["reason"]
     ensemble.kill(other.identity)
     assert [can_stop(member.identity, admin_address(one)) for member in (leader, one, other, ensemble[4])] == [1, 1, 0, 0]
-    assert can_stop(one.identity, "--wait", "1s", admin_address(one)) == 1
-    other.keys["4lw.commands.whitelist"] = "srvr"  # so only a session tells its id
+    assert can_stop(one.identity, admin_address(one), options=["--wait", "1s"]) == 1
+    other.keys |= {"4lw.commands.whitelist": "srvr", "admin.enableServer": "false"}  # so only a session tells its id
     waiting = spawn_child(
-        [zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", admin_address(one)],
+        [zoo_binary(), "status", "--can-stop", str(one.identity), "--wait", "--server", f"{one.address},{other.address}"],
         text=True,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,
@@ -194,7 +196,7 @@ def test_status_finds_the_other_members(patient_ensemble):
     # The leader still counts a paused member.
     ensemble.pause(other.identity)
     for addresses in ([admin_address(leader)], [member.address for member in members]):
-        assert zoo_server("status", "--can-stop", str(one.identity), *addresses).returncode != 0
+        assert zoo_server("status", "--can-stop", str(one.identity), "--server", ",".join(addresses)).returncode != 0
     ensemble.resume(other.identity)
 
 
@@ -267,24 +269,30 @@ def test_status_without_a_server():
         output = status(f"127.0.0.1:{silent.getsockname()[1]}", timeout_ms=200)
     assert (output["reason"], column(output, "reason")) == ("no server responds", ["no response in time"]), output
     assert column(status(f"127.0.0.1:{free_port()}"), "reason") == ["connection refused"]
-    for arguments in (["host:port"], ["--timeout", "0"], ["--cacert", "/no/such.pem", "host"]):
+    for arguments in (
+        ["--server", "host:port"],
+        ["--timeout", "0"],
+        ["--cacert", "/no/such.pem"],
+        ["--no-hostname-check"],
+        ["--kerberos", "--auth", "sasl:a:b"],
+    ):
         done = zoo_server("status", *arguments)
         assert (done.returncode, done.stdout) == (2, "") and done.stderr, done
-    assert "expected HOST:PORT" in zoo_server("status", "http://host:8080").stderr
+    assert "expected HOST:PORT" in zoo_server("status", "--server", "http://host:8080").stderr
 
 
-@pytest.mark.parametrize("has_admin_port, port", [("true", 8080), ("false", 2181)], ids=["admin_port", "client_port"])
+@pytest.mark.parametrize(
+    "setting, port", [("clientPort=2182", 8080), ("admin.enableServer=false", 2181)], ids=["admin_port", "client_port"]
+)
 @pytest.mark.iproute2
-def test_status_of_the_local_server(tmp_path, has_admin_port, port):
-    """Without arguments, `status` finds a server on the default ports, with or without its admin server."""
+def test_status_of_the_local_server(tmp_path, setting, port):
+    """Without arguments, `status` finds a server on either of the default ports."""
     if not (prefix := private_loopback()):
         pytest.skip("the default ports need a network namespace")
     script = (
         'cd "$1"; "$0" run -D "$2" -D fsync.warningthresholdms=600000 >/dev/null & trap "kill $!; wait" EXIT; '
         'for _ in $(seq 400); do "$0" status && exit; sleep 0.1; done'
     )
-    done = subprocess.run(
-        [*prefix, "bash", "-c", script, zoo_binary(), tmp_path, f"admin.enableServer={has_admin_port}"], capture_output=True, text=True
-    )
+    done = subprocess.run([*prefix, "bash", "-c", script, zoo_binary(), tmp_path, setting], capture_output=True, text=True)
     row, _, verdict = done.stdout.splitlines()[-3:]
     assert row.startswith(f"127.0.0.1:{port} ") and verdict == "healthy: the server serves clients", done

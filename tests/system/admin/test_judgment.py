@@ -7,7 +7,7 @@ import pytest
 from tests.system.admin.alerts import check_alerts, scenario
 from tests.system.admin.stalls import SHORT_TICKS
 from tests.system.lib.client import OK, SYSTEM_ERROR, Client
-from tests.system.lib.commands import status, zoo_server
+from tests.system.lib.commands import client_port_status, status, zoo_server
 from tests.system.lib.disks import SMALL_SEGMENTS, Promises, fill, frozen_file_system, give_room
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.lib.wait import wait_for
@@ -43,7 +43,7 @@ def levels(server):
     return {
         "probe": probe.json()["level"],
         "admin port": status(admin_address(server), options=["--alone"])["verdict"],
-        "client port": status(server.address, options=["--alone"])["verdict"],
+        "client port": client_port_status(server)["verdict"],
         "mntr": LEVELS[int(server.mntr()["zk_health_level"])],
         "console": console and LEVELS[COLORS.index(next(card["level"] for card in console["members"] if card["isSelf"]))],
         "metrics": LEVELS[int(metric)],
@@ -114,7 +114,7 @@ def test_full_disk(mount, start_admin):
     assert client.create("/more", bytes(500_000)).err == SYSTEM_ERROR
     expect(server, "unavailable", "disk_full", RED | {"ZooWritesRefused", "ZooDiskSpaceLow"})
     assert [fetch(server, f"/health/ready?allow={state}").status for state in ("disk_full", "memory_full")] == [200, 503]
-    assert "zoo-server purge" in zoo_server("status", "--timeout", "30000", server.address).stdout
+    assert "zoo-server purge" in zoo_server("status", "--timeout", "30s", "--server", server.address).stdout
     give_room(disk)
     expect(server, "healthy", "serving", ())
 
@@ -191,10 +191,10 @@ def test_backup_and_scrub(start_admin, temp_folder):
 
     wait_for("the probe has the figures", lambda: has_figures(fetch(server, "/health/ready").json()))
     expect(server, "healthy", "serving", ())
-    assert all(map(has_figures, status(admin_address(server), server.address)["servers"]))
+    assert all(map(has_figures, status(admin_address(server), server.address)["servers"] + client_port_status(server)["servers"]))
     assert has_figures(overview(server)["members"][0]["report"])
-    table = zoo_server("status", "--timeout", "30000", admin_address(server)).stdout
-    assert re.search(r" backup: lag \d.*; restorable from 2\S+Z to 2\S+Z\n.* scrub: last pass \d.* ago\n", table), table
+    table = zoo_server("status", "--timeout", "30s", "--server", admin_address(server)).stdout
+    assert re.search(r" backup: lag \d.*; restorable from 2\S+Z to 2\S+Z\n", table) and "scrub" not in table, table
     mntr, metrics = server.mntr(), {name.partition("{")[0]: value for name, value in samples(server).items()}
     assert mntr.keys() >= {"zk_backup_lag_ms", "zk_backup_restorable_to_ms", "zk_scrub_age_s"}
     assert metrics.keys() >= {"zoo_backup_lag_seconds", "zoo_backup_restorable_to_timestamp_seconds", "zoo_scrub_age_seconds"}

@@ -89,7 +89,7 @@ def test_every_operation(new_ensemble, tmp_path):
     follower = ensemble[next(identity for identity in (3, 2) if identity != leader)]
     rows = [row for row in ROWS if row.kind not in ("Unknown", "Internal", "CreateSession")]
     assert {row.name for row in rows} == set(bodies("/", ensemble))
-    dashboard = zoo_server("dashboard", "grafana").stdout
+    dashboard = zoo_server("generate", "dashboard").stdout
     filters = [set(names.split("|")) for names in set(re.findall(r'operation=~\\"([\w|]+)\\"', dashboard))]
 
     def send(row, **options):

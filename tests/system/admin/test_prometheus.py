@@ -1,7 +1,7 @@
 """Real Prometheus servers scrape three members under load: one reads classic histograms, the other native ones.
 
-The test checks that every query of `zoo-server dashboard grafana` returns data, that the metrics of public dashboards
-match the load generator's counts, and that the right rules of `zoo-server dashboard alerts` fire as members fail.
+The test checks that every query of `zoo-server generate dashboard` returns data, that the metrics of public dashboards
+match the load generator's counts, and that the right rules of `zoo-server generate alerts` fire as members fail.
 """
 
 import contextlib
@@ -48,7 +48,7 @@ EPHEMERAL = 1
 
 
 def printed(*arguments):
-    return zoo_server("dashboard", *arguments, check=True).stdout
+    return zoo_server("generate", *arguments, check=True).stdout
 
 
 class Prometheus:
@@ -388,7 +388,7 @@ def check_failures(ensemble, servers, leader, follower):
 
 @pytest.mark.prometheus
 def test_dashboard_and_alerts(new_ensemble, cleanup):
-    dashboard = json.loads(printed("grafana"))
+    dashboard = json.loads(printed("dashboard"))
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])]
     choices = [
         re.fullmatch(r"label_values\((.*), \w+\)", variable["query"])[1]

@@ -4,11 +4,13 @@ import json
 import os
 import pty
 import select
+import signal
+import termios
 
 import pytest
 
 from tests.system.lib.client import OK, Client
-from tests.system.lib.commands import status, zoo_server
+from tests.system.lib.commands import client_port_status, zoo_server
 from tests.system.lib.frames import ALL, OPEN, Op, auth_body, create_body, digest_id, i32, path_watch, set_data_body, string
 from tests.system.lib.servers import spawn_child, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
@@ -30,13 +32,13 @@ def connect(server, source="127.0.0.1", login=None):
 
 
 def run(name, *words, code=0):
-    done = zoo_server(name, "--timeout", "30000", *words)
+    done = zoo_server(name, "--timeout", "30s", *words)
     assert done.returncode == code, done
     return done.stdout + done.stderr
 
 
 def top(server, *words, code=0):
-    return json.loads(run("top", admin_address(server), "--json", "--seconds", "60", *words, code=code))
+    return json.loads(run("top", "--server", admin_address(server), "--json", "--last", "1m", *words, code=code))
 
 
 def limits(server):
@@ -66,18 +68,22 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
     # These events outweigh the earlier requests, so the sample cannot miss them.
     writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", b"", -1)] * 5000)
     assert top(server, "--sort", "events")["clients"][0]["client"] == "ip:127.0.0.4"
-    table = run("top", admin_address(server), "--seconds", "60").splitlines()
+    table = run("top", "--server", admin_address(server), "--last", "1m").splitlines()
     assert table[2].split()[0] == "CLIENT" and table[3].split()[0] == "ip:127.0.0.2", table
     assert command(server, "top?seconds=0").status == 400
 
 
-def test_top_refreshes_on_a_terminal(start_admin):
+@pytest.mark.parametrize("code", [0, -signal.SIGINT], ids=["q", "signal"])
+def test_top_refreshes_on_a_terminal_until_it_is_ended(start_admin, code):
     server, (ours, theirs), shown = start_admin(), pty.openpty(), b""
-    process = spawn_child([zoo_binary(), "top", "--timeout", "30000", admin_address(server)], stdout=theirs)
+    modes = termios.tcgetattr(theirs)
+    process = spawn_child([zoo_binary(), "top", "--timeout", "30s", "--server", admin_address(server)], stdin=theirs, stdout=theirs)
     try:
-        while shown.count(b"SUBTREE") < 2:
+        while shown.count(b"SUBTREE") < (1 if code else 2):
             assert select.select([ours], [], [], WAIT_SECONDS_MAX)[0], shown
             shown += os.read(ours, 1 << 16)
+        process.send_signal(-code) if code else os.write(ours, b"xq")
+        assert process.wait(WAIT_SECONDS_MAX) == code and termios.tcgetattr(theirs) == modes
     finally:
         process.kill()
         process.wait()
@@ -92,8 +98,8 @@ def test_names_are_as_private_as_in_the_tree(start_admin):
     bob.ask_all(Op.CREATE, [create_body(f"/private/hidden/{key:01000}", b"", OPEN, 0) for key in range(800)])
     wait_for("the warning", lambda: "list_long" in fetch(server, "/health/ready").json()["warning_names"])
     public = [
-        run("top", admin_address(server)),
-        run("status", admin_address(server), code=1),
+        run("top", "--server", admin_address(server)),
+        run("status", "--server", admin_address(server), code=1),
         fetch(server, "/metrics").body.decode(),
         fetch(server, "/health/live").body.decode(),
     ]
@@ -110,7 +116,7 @@ def test_names_are_as_private_as_in_the_tree(start_admin):
         server.keys.update(keys)
         server.start()
         wait_for("the warning", lambda: "list_long" in fetch(server, "/health/ready").json()["warning_names"])
-        assert advice in run("top", admin_address(server), code=1)
+        assert advice in run("top", "--server", admin_address(server), code=1)
         texts = [fetch(server, path).body.decode() for path in ("/health/ready", "/metrics", "/console/api/member", "/commands/sysp")]
         assert not [text for text in texts + [server.four_letters("mntr")] if "private" in text or "carol" in text]
     server.stop()
@@ -136,7 +142,7 @@ def test_a_limit_on_all_members(new_ensemble):
     assert (found["servers"], found["clients"][0]["client"], found["clients"][0]["servers"]) == ([1, 2, 3], "ip:127.0.0.2", [2, 3]), found
 
     for words, code, error in [
-        (["127.0.0.2", "--requests", "9"], 1, "-server 127.0.0.1:2181 setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
+        (["127.0.0.2", "--requests", "9"], 1, f"--server {members[0].address} setAcl / world:anyone:cdrwa,ip:127.0.0.1:cdrwa"),
         (["127.0.0.2", "--requests", "9", "--auth", "digest:super:wrong"], 1, "check the credentials"),
         (["127.0.0.9", "--requests", "9", *SUPER], 2, "--force"),
         (["bob", "--requests", "9"], 2, "not the name of a client"),
@@ -144,7 +150,7 @@ def test_a_limit_on_all_members(new_ensemble):
         (["127.0.0.2"], 2, "--requests"),
         (["127.0.0.2", "--remove", *SUPER], 2, "has no limit"),
     ]:
-        assert error in run("limit", words[0], first, *words[1:], code=code), words
+        assert error in run("limit", words[0], "--server", first, *words[1:], code=code), words
     for body in [
         {"client": "ip:127.0.0.9", "requests": 5},
         {"client": "ip:127.0.0.2"},
@@ -160,17 +166,21 @@ def test_a_limit_on_all_members(new_ensemble):
 
     assert zoo_server("shell", "-server", members[0].address, "setAcl", "/", "world:anyone:cdrwa,ip:127.0.0.1:cdrwa").returncode == 0
     assert all(client.sync() == OK for client in clients)
-    assert "zoo.limit.1=ip:127.0.0.2 requests=1 bytes=2000000" in run("limit", "127.0.0.2", first, "--requests", "1", "--bytes", "2M")
+    assert "zoo.limit.1=ip:127.0.0.2 requests=1 bytes=2000000" in run(
+        "limit", "127.0.0.2", "--server", first, "--requests", "1", "--bytes", "2M"
+    )
     assert [limits(member) for member in members] == [[("ip:127.0.0.2", 1, 2_000_000)]] * 3
-    assert "ip:127.0.0.2 is limited to 1 requests/s and 2000000 bytes/s" in zoo_server("status", "--timeout", "30000", first).stdout
-    assert len(status(members[0].address, options=["--alone"])["servers"][0]["limits"]) == 1
+    assert (
+        "ip:127.0.0.2 is limited to 1 requests/s and 2000000 bytes/s" in zoo_server("status", "--timeout", "30s", "--server", first).stdout
+    )
+    assert len(client_port_status(members[0])["servers"][0]["limits"]) == 1
     # At this rate, the backlog would take hours.
     slow = connect(members[1], "127.0.0.2")
     slow.send(b"".join(slow.encode(Op.EXISTS, path_watch("/", False)) for _ in range(10_000)))
     assert slow.take().err == slow.take().err == connect(members[1]).create("/other").err == OK
     assert int(members[1].mntr()["zk_op_exists_latency_cnt"]) < 2000
     ensemble.kill(3)
-    assert "may lack the change" in run("limit", "127.0.0.2", first, "--remove", code=1)
+    assert "may lack the change" in run("limit", "127.0.0.2", "--server", first, "--remove", code=1)
     assert [row["address"] for row in top(members[0], code=1)["missing"]] == [admin_address(members[2])]
     assert limits(members[0]) == limits(members[1]) == []
 
@@ -183,7 +193,7 @@ def test_a_removed_limit_frees_the_backlog(start_admin):
     slow = connect(server, "127.0.0.2")
     slow.send(b"".join(slow.encode(Op.SET_DATA, set_data_body("/", b"", -1)) for _ in range(5000)))
     assert slow.take().err == slow.take().err == OK and connect(server).exists("/")["version"] < 1000
-    run("limit", "127.0.0.2", admin_address(server), "--remove", *SUPER)
+    run("limit", "127.0.0.2", "--server", admin_address(server), "--remove", *SUPER)
     assert {slow.take().err for _ in range(4998)} == {OK}
 
 

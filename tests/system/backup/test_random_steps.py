@@ -105,7 +105,7 @@ class Site:
                 assert client.delete(path) == OK
                 self.items -= {path}
                 self.note(client, is_target=False)
-        backup("extract", self.store, "/queue", "--to-zxid", before, "--into", self.ensemble[1].address)
+        backup("extract", self.store, "/queue", "--to-zxid", before, "--server", self.ensemble[1].address)
         with self.client() as client:
             assert {f"/queue/{name}" for name in client.children("/queue")} == items
             self.items = items
@@ -164,7 +164,7 @@ class Site:
             zxid = int(re.search(r"as of (0x\w+)", printed)[1], 16)
             tree = {
                 item["path"]: base64.b64decode(item["data"] or "")
-                for item in dump("snapshot", self.trial.data_folder, "--data")
+                for item in dump("snapshot", self.trial.data_folder, "--values")
                 if item["item"] == "znode"
             }
             found = tree["/data"], {path for path in tree if path.startswith("/queue/")}

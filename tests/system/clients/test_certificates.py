@@ -71,7 +71,7 @@ def days_left(server):
 
 @pytest.mark.system
 def test_reload_follows_a_secret_and_survives_a_broken_file(start_server, tmp_path):
-    old, new, broken = certs(tmp_path, "old", "--days=10"), certs(tmp_path, "new", "--days=20"), certs(tmp_path, "broken")
+    old, new, broken = certs(tmp_path, "old", "--valid-for=10d"), certs(tmp_path, "new", "--valid-for=20d"), certs(tmp_path, "broken")
     (broken / "member.pem").write_text((broken / "member.pem").read_text()[:100])
     as_old, as_new = (context(each / "ca.pem", each / "member.pem") for each in (old, new))
     secret = Secret(tmp_path / "secret", old)

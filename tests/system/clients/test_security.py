@@ -490,7 +490,7 @@ def test_tls_shell(kind, tls_server, tmp_path):
     code, out, error = ours(
         "bench",
         "mix",
-        "--hosts",
+        "--server",
         address,
         *pem,
         "--duration",

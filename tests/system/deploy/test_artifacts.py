@@ -146,7 +146,7 @@ RPM_INSTALL = "rpm --upgrade --nodeps /root/*.x86_64.rpm"
 
 def test_rpm(m):
     """The package installs and serves. Its data and configuration survive an upgrade, a reboot and a removal."""
-    m.run(f"{RPM_INSTALL}; zoo-server status 127.0.0.1:2181; rpm --verify --nodeps zoo-server")
+    m.run(f"{RPM_INSTALL}; zoo-server status --server 127.0.0.1:2181; rpm --verify --nodeps zoo-server")
     use(m)
     assert m.run(f"ps -o user:16= -p {m.show('MainPID')}") == "zookeeper"
     assert m.run("stat -c '%U %a' /var/lib/zoo-server") == "zookeeper 750"

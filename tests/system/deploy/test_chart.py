@@ -90,7 +90,7 @@ def test_app_version(render):
 
 def test_alert_rules(render):
     alerts = lambda text: sorted(re.findall(r"alert: (\w+)", text))
-    assert alerts(render("prometheusrule", "--set=prometheusRule.enabled=true")) == alerts(run(zoo_binary(), "dashboard", "alerts"))
+    assert alerts(render("prometheusrule", "--set=prometheusRule.enabled=true")) == alerts(run(zoo_binary(), "generate", "alerts"))
 
 
 def test_which_values_restart_the_pods(render):

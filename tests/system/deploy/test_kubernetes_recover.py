@@ -61,7 +61,7 @@ def test_two_survivors_without_rbac(node):
         lose_nodes(release, 0, 3)
         release.maintenance("stop", NAME)
         recover = lambda pod, *options: release.maintenance("run", pod, "recover", "/conf/zoo.cfg", *options)
-        advice = recover(PODS[1], "--members", "2,3", "--accept", recover(PODS[1]).split()[5], "--yes")
+        advice = recover(PODS[1], "--member-list", "2,3", "--accept", recover(PODS[1]).split()[5], "--yes")
         release.maintenance("run", PODS[2], *advice.splitlines()[-1].split()[1:])
         release.kubectl("delete", "configmap", f"{NAME}-maintenance")
         release.acknowledged[:], release.is_paused = kept, False

@@ -51,7 +51,7 @@ def test_life_cycle(m):
     """The package installs and serves. Its data survives an upgrade, a reboot, a removal and a purge."""
     m.run(f"dpkg --install {OLD}")
     # The server serves as soon as the installation returns.
-    m.run("zoo-server status 127.0.0.1:2181")
+    m.run("zoo-server status --server 127.0.0.1:2181")
     m.shell("create /kept one")
     assert m.show("StatusText") == "standalone: the server serves clients"
     assert m.run(f"ps -o user:16= -p {m.show('MainPID')}") == "zookeeper"

@@ -264,7 +264,13 @@ def wait_for_writes(ensemble, leader, count):
 def writing(member, **options):
     """Runs `zoo-server bench` until the block ends. Yields a function that reports whether it is still running."""
     options = {"connections": 8, "outstanding": 64, "keys": 1000, "duration": "900s", **options}
-    words = ["set", "--hosts", member.address, "--keep", *(word for key, value in options.items() for word in (f"--{key}", str(value)))]
+    words = [
+        "set",
+        "--server",
+        member.address,
+        "--keep-znodes",
+        *(word for key, value in options.items() for word in (f"--{key}", str(value))),
+    ]
     process = subprocess.Popen([zoo_binary(), "bench", *words], stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
     try:
         yield lambda: process.poll() is None

@@ -32,8 +32,8 @@ def test_join(new_ensemble, cleanup):
     ensemble = new_ensemble(config=CONFIG)
     leader = ensemble[ensemble.start([1, 2])]
     ensemble.start([3])
-    bench = [zoo_binary(), "bench", "set", "--hosts", f"{ensemble[1].address},{ensemble[2].address}", "--quiet", *DATA]
-    subprocess.run([*bench, "--keep", "--prepare-only"], check=True, timeout=600)
+    bench = [zoo_binary(), "bench", "set", "--server", f"{ensemble[1].address},{ensemble[2].address}", "--quiet", *DATA]
+    subprocess.run([*bench, "--keep-znodes", "--prepare-only"], check=True, timeout=600)
     load = cleanup.enter_context(subprocess.Popen([*bench, "--reuse", *LOAD]))
     cleanup.callback(load.kill)
     before = peak_memory(leader, WARM_UP_SECONDS)

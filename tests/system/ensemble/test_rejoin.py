@@ -58,7 +58,7 @@ def check_values(ensemble, identity, count, version):
 
 def bench(ensemble, ids, *arguments):
     hosts = ",".join(ensemble[identity].address for identity in ids)
-    subprocess.run([zoo_binary(), "bench", *arguments, "--hosts", hosts, "--quiet", "--keep"], check=True, timeout=LONG_SECONDS)
+    subprocess.run([zoo_binary(), "bench", *arguments, "--server", hosts, "--quiet", "--keep-znodes"], check=True, timeout=LONG_SECONDS)
 
 
 def wait_caught_up(ensemble, identity):

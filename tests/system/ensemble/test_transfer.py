@@ -12,24 +12,36 @@ from tests.system.ensemble.writes import check_serve, start_in_turn, write
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.ensemble import SAMPLE_CONFIG
-from tests.system.lib.frames import CLOSED
+from tests.system.lib.frames import CLOSED, digest_id
 from tests.system.lib.wait import WAIT_SECONDS_MAX
 
 ALLOWED = {"4lw.commands.whitelist": "*,ydld,rqld"}
 # A transfer has two ticks, which must suffice on a busy machine. A stall must not move the leader either.
 PATIENT = ALLOWED | {"tickTime": 4000, "zoo.failover": "4s"}
+ADMIN = {
+    "admin.enableServer": "true",
+    "admin.serverAddress": "127.0.0.1",
+    "admin.serverPort": 0,
+    "DigestAuthenticationProvider.superDigest": digest_id("super:secret"),
+}
+SUPER = ("--auth", "digest:super:secret")
 
 
-def transfer(*arguments):
-    done = zoo_server("transfer", *arguments)
-    assert done.returncode == 0 and done.stdout.endswith("\n"), done
-    return done.stdout
+def transfer(ensemble, *words, code=0):
+    connect = ",".join(member.address for member in ensemble.members.values())
+    done = zoo_server("transfer", "--server", connect, *SUPER, *map(str, words))
+    assert done.returncode == code, done
+    return done.stderr if code else done.stdout
 
 
-def refusal(*arguments):
-    done = zoo_server("transfer", *arguments)
-    assert done.returncode == 1, done
-    return done.stderr
+def refusal(ensemble, *words):
+    return transfer(ensemble, *words, code=1)
+
+
+def with_admin_ports(ensemble):
+    for member in ensemble.members.values():
+        member.keys |= ADMIN if member.kind == "zoo" else {}
+    return ensemble
 
 
 def yield_leadership(ensemble, leader):
@@ -61,12 +73,12 @@ def elections(ensemble):
 @pytest.mark.kazoo
 @pytest.mark.fallback
 def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shards):
-    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT)
+    ensemble = with_admin_ports(new_ensemble(["zoo"] * 4, observers={4}, config=PATIENT))
     leader = ensemble.start()
-    before, addresses = elections(ensemble), ",".join(member.address for member in ensemble.members.values())
-    assert change_under_load(ensemble, ensemble.ids, lambda: transfer(addresses)).closed == 0
+    before = elections(ensemble)
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer(ensemble)).closed == 0
     assert ensemble.wait_settled() != leader
-    assert change_under_load(ensemble, ensemble.ids, lambda: transfer("--to", ensemble[leader].address)).closed == 0
+    assert change_under_load(ensemble, ensemble.ids, lambda: transfer(ensemble, "--to-member", leader)).closed == 0
     assert ensemble.wait_settled() == leader
     assert replace_leader(ensemble, stop).closed == 0
     assert elections(ensemble) == before
@@ -76,11 +88,11 @@ def test_connections_outlast_every_kind_of_leader_change(new_ensemble, two_shard
 
 @pytest.mark.kazoo
 def test_local_sessions_outlast_a_leader(new_ensemble):
-    ensemble = new_ensemble(config=PATIENT | {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"})
+    ensemble = with_admin_ports(new_ensemble(config=PATIENT | {"localSessionsEnabled": "true", "localSessionsUpgradingEnabled": "true"}))
     leader = ensemble.start()
     upgraded = [Client(member) for member in ensemble.members.values()]
     assert all(client.create(f"/lock{number}", flags=1).err == OK for number, client in enumerate(upgraded))
-    transfer(ensemble[leader].address)
+    transfer(ensemble, "--from-member", leader)
     assert all(client.sync() == OK for client in upgraded)
     assert replace_leader(ensemble, kill).closed == 0
 
@@ -118,7 +130,7 @@ def test_a_member_without_a_quorum_closes_its_connections(new_ensemble):
 
 
 def test_a_successor_that_does_not_serve_closes_its_connections(new_ensemble):
-    ensemble = new_ensemble(config=PATIENT | {"leaderServes": "no"})
+    ensemble = with_admin_ports(new_ensemble(config=PATIENT | {"leaderServes": "no"}))
     ensemble.spawn()
     ensemble.wait("two follow", lambda: list(ensemble.modes().values()).count("follower") == 2)
     leader, successor, other = sorted(ensemble.ids, key=lambda identity: ensemble[identity].mode() == "follower")
@@ -127,39 +139,43 @@ def test_a_successor_that_does_not_serve_closes_its_connections(new_ensemble):
     assert dropped.socket.receive(WAIT_SECONDS_MAX) == CLOSED
     assert kept.create("/a").err == OK
     ensemble.wait("the old leader follows", ensemble[leader].mode)
-    assert "now serves as follower" in transfer(ensemble[successor].address)
+    assert "now serves as follower" in transfer(ensemble)
+    assert "now serves as leader" in transfer(ensemble, "--to-member", successor)
 
 
 def test_the_command_says_why_it_fails(new_ensemble, start_server):
-    assert "add ydld to 4lw.commands.whitelist" in refusal(start_server({"4lw.commands.whitelist": "*"}).address)
-    assert "standalone" in refusal(start_server(ALLOWED).address)
-    ensemble = new_ensemble(["zoo"] * 4, observers={4}, config=ALLOWED | {"syncLimit": 120})
+    for keys, login, reason in [({}, SUPER, "has no admin port"), (ADMIN, SUPER, "standalone"), (ADMIN, (), "Not authorized")]:
+        done = zoo_server("transfer", "--server", start_server(keys).address, *login)
+        assert done.returncode == 1 and reason in done.stderr, done
+    ensemble = with_admin_ports(new_ensemble(["zoo"] * 4, observers={4}, config={"syncLimit": 120}))
     leader = ensemble.start()
     term, followers = ensemble.term(), others(ensemble, leader)
-    assert "nothing to do" in transfer(ensemble[followers[0]].address)
-    assert "now serves as leader" in transfer("--to", ensemble[leader].address)
-    assert "has no vote" in refusal("--to", ensemble[4].address)
+    assert "nothing to do" in transfer(ensemble, "--from-member", followers[0])
+    assert "no such member" in transfer(ensemble, "--to-member", 9, code=2)
+    assert "now serves as leader" in transfer(ensemble, "--to-member", leader)
+    assert "has no vote" in refusal(ensemble, "--to-member", 4)
     ensemble.pause(*followers)
-    assert "does not serve as follower" in refusal("--timeout", "100", ensemble[leader].address)
+    done = zoo_server("transfer", "--server", ensemble[leader].address, "--wait", "100ms", *SUPER)
+    assert done.returncode == 1 and "does not serve as follower" in done.stderr, done
     ensemble.wait("the leader gives up", lambda: "cannot transfer the leadership" in ensemble[leader].log())
     ensemble.resume(*followers)
     write(ensemble, leader, "after")
     assert ensemble.term() == term
     ensemble.kill(4)
-    assert "a running zoo-server" in refusal(ensemble[4].address)
+    assert "connection refused" in refusal(ensemble, "--to-member", 4)
 
 
 @pytest.mark.kazoo
 @pytest.mark.apache
 def test_transfer_with_an_apache_voter(new_ensemble):
     """Our two are a quorum, so they need no election. If one of them stops, Apache's vote is needed"""
-    ensemble = new_ensemble(["apache", "zoo", "zoo"], config=PATIENT | {"zoo.sessionPasswords": "apache"})
+    ensemble = with_admin_ports(new_ensemble(["apache", "zoo", "zoo"], config=PATIENT | {"zoo.sessionPasswords": "apache"}))
     leader = ensemble.start([2, 3])
     ensemble.start([1])
     names = write(ensemble, 1, "before")
     assert change_under_load(ensemble, [2, 3], lambda: yield_leadership(ensemble, leader)).closed == 0
     assert ensemble.wait_settled() == 5 - leader
-    assert "An Apache server" in refusal("--to", ensemble[1].address)
+    assert "Apache's server" in refusal(ensemble, "--to-member", 1)
     # The session leaves a move record in Apache's log, and another one when it goes back.
     client = Client(ensemble[leader])
     for identity in (1, leader):
@@ -172,13 +188,13 @@ def test_transfer_with_an_apache_voter(new_ensemble):
 @pytest.mark.full
 @pytest.mark.apache
 def test_transfer_to_an_apache_majority(new_ensemble):
-    ensemble = new_ensemble(["apache", "apache", "zoo"], config=ALLOWED | {"tickTime": 2000})
+    ensemble = with_admin_ports(new_ensemble(["apache", "apache", "zoo"], config=ALLOWED | {"tickTime": 2000}))
     start_in_turn(ensemble, (3, 2, 1))
     assert ensemble.wait_settled() == 3
     names = write(ensemble, 1, "before")
-    transfer("--timeout", "60000", ensemble[3].address)
+    transfer(ensemble, "--wait", "60s")
     assert ensemble.wait_settled() != 3
-    assert "the leader is an Apache server" in refusal("--to", ensemble[3].address)
+    assert "the leader is an Apache server" in refusal(ensemble, "--to-member", 3)
     check_serve(ensemble, ensemble.ids, names)
 
 

@@ -115,8 +115,8 @@ def test_systemd_filter_denied_calls(without):
     """The server and the tools survive systemd's SystemCallFilter=@system-service, and its usual restrictions."""
     launch = ["--only", ",".join(systemd_calls("@system-service").difference(*map(systemd_calls, without)))]
     with serving(launch, "epoll" if "@aio" in without else BEST, PINNED) as server:
-        tool(launch, "bench", "set", "--hosts", server.address, "--keys", "10", "--warm-up", "0s", "--duration", "1s")
-        tool(launch, "status", server.address)
+        tool(launch, "bench", "set", "--server", server.address, "--keys", "10", "--warm-up", "0s", "--duration", "1s")
+        tool(launch, "status", "--server", server.address)
         tool(launch, "shell", "-server", server.address, "ls", "/")
 
 
@@ -125,7 +125,7 @@ def test_backend_setting(backend):
     """`zoo.io` overrides the choice, and `status` and the console show the backend."""
     with serving([], backend, {"zoo.io": backend}) as server:
         for address in (server.address, admin_address(server)):
-            assert backend in tool([], "status", address).splitlines()[1].split()
+            assert backend in tool([], "status", "--server", address).splitlines()[1].split()
         assert fetch(server, "/console/api/member").json()["io"] == backend
         assert any("io_uring" in file for file in open_files(server)) == (backend == "io_uring")
 

@@ -106,7 +106,7 @@ def test_purge_command(start_server, temp_folder):
     server.kill()
 
     newest = snapshots()[-4:]
-    code, said = purge(temp_folder, server.data_folder, "--keep", "4")
+    code, said = purge(temp_folder, server.data_folder, "--snapshots", "4")
     assert code == 0 and snapshots() == newest
     # The oldest snapshot that was kept must still have its log.
     for path in newest[1:]:

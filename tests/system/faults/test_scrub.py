@@ -49,6 +49,7 @@ def test_flipped_bits(start_server, seed):
     figures = server.mntr()
     assert (figures["zk_scrub_repairs"], figures["zk_scrub_unrepaired"]) == (str(len(victims)), "0")
     assert figures["zk_lost_data_files_count"] == "0" and "zk_scrub_age_s" in figures
+    assert f"repaired files: {len(victims)}" in zoo_server("status", "--timeout", "30s", "--server", server.address).stdout
     # A new snapshot of the same zxid takes the place of the newest one.
     assert damaged_files(folder) >= {path.name for path in victims[:-1]}
     assert zoo_server("snapshot", "verify", folder).returncode == 0

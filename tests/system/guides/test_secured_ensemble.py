@@ -38,26 +38,26 @@ for ports, message in (((2881, 2882, 2883), observer), ((3881, 3882, 3883), vote
 AFTERWARDS = f"""
 ```sh
 clients=localhost:2281,localhost:2282,localhost:2283
-for n in 1 2 3; do zoo-server shell $admin -server localhost:228$n version; done
+for n in 1 2 3; do zoo-server shell $admin --server localhost:228$n version; done
 script="{ROOT}/src/deploy/bin/zkServer.sh"
 leader=$(for n in 1 2 3; do bash "$script" --config $PWD/zk$n status | grep -q 'Mode: leader' && echo $n; done; true)
 kill -9 "$(cat zk$leader/data/zoo-1/.zoo-server.lock)"
-until zoo-server shell $admin -waitforconnection -server $clients create /app first; do sleep 0.2; done
-zoo-server run zk$leader/zoo.cfg -D 4lw.commands.whitelist=rqld &
-zoo-server status $admin $all --wait
-zoo-server status $admin $clients
-zoo-server transfer $admin --to localhost:228$leader  # prints: leader
-zoo-server status $admin $all --wait
-zoo-server bench get $admin --hosts $clients --connections 3 --duration 1s --warm-up 0s --quiet
-zoo-server top $admin $all --once  # prints: x509:CN=admin
-zoo-server limit x509:CN=prometheus $all $admin --requests 5 --force
-if zoo-server limit x509:CN=admin $all ${{admin/admin/prometheus}} --requests 5; then false; fi
+until zoo-server shell $admin --wait-for-connection --server $clients create /app first; do sleep 0.2; done
+zoo-server run zk$leader/zoo.cfg &
+zoo-server status $admin --wait
+zoo-server status $admin --server localhost:8081,localhost:8082,localhost:8083
+zoo-server transfer $admin --to-member $leader  # prints: leader
+zoo-server status $admin --wait
+zoo-server bench get $admin --server $clients --connections 3 --duration 1s --warm-up 0s --quiet
+zoo-server top $admin --once  # prints: x509:CN=admin
+zoo-server limit x509:CN=prometheus $admin --requests 5 --force
+if zoo-server limit x509:CN=admin ${{admin/admin/prometheus}} --requests 5; then false; fi
 zoo-server backup create zk1/zoo.cfg --to "$PWD/archive"
-zoo-server shell $admin -server $clients delete /app
-zoo-server backup extract "$PWD/archive" /app --into $clients $admin
+zoo-server shell $admin --server $clients delete /app
+zoo-server backup extract "$PWD/archive" /app --server $clients $admin
 export CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=clients/ca.pem"
 CLIENT_JVMFLAGS+=" -Dzookeeper.ssl.keyStore.location=clients/admin/member.pem"
-zoo-server shell -server $clients get /app  # prints: first
+zoo-server shell --server $clients get /app  # prints: first
 curl -fsS $admin https://localhost:8081/  # prints: html
 for n in 1 2 3; do
     until curl -fsS $admin https://localhost:808$n/console/api/overview | grep -o '"console":"http' | wc -l | grep -x 2; do sleep 0.2; done

@@ -218,7 +218,7 @@ def test_a_limit_ends_no_session(start_server, clickhouse):
         sessions, keys = operations(server)["createSession"], 0
         # ClickHouse's session timeout is 30 s.
         for is_limited, seconds in (False, 10), (True, 35):
-            words = ["127.0.0.1", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret"]
+            words = ["127.0.0.1", "--server", admin_address(server), "--requests", "1000", "--auth", "digest:super:secret"]
             assert not is_limited or zoo_server("limit", *words).returncode == 0
             end = time.monotonic() + seconds
             while time.monotonic() < end:

@@ -3,7 +3,6 @@
 import contextlib
 import json
 import subprocess
-from pathlib import Path
 
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import spawn_child, zoo_binary
@@ -13,15 +12,15 @@ NO_SNAPSHOTS = {"snapCount": 1 << 30, "snapSizeLimitInKb": 0}
 
 
 def _arguments(servers, words):
-    return ["bench", *map(str, words), "--hosts", ",".join(server.address for server in servers), "--quiet"]
+    return ["bench", *map(str, words), "--server", ",".join(server.address for server in servers), "--quiet"]
 
 
 def bench(servers, *words):
     """Runs a load without any error, and returns its figures."""
-    result = Path(servers[0].folder, "bench.json")
-    done = zoo_server(*_arguments(servers, words), "--json", result, timeout=3600)
+    measures = "--prepare-only" not in words
+    done = zoo_server(*_arguments(servers, words), *["--json"] * measures, timeout=3600)
     assert done.returncode == 0, done
-    return json.loads(result.read_text()) if "--prepare-only" not in words else None
+    return json.loads(done.stdout) if measures else None
 
 
 def writes(server):

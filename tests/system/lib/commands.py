@@ -21,11 +21,19 @@ def zoo_server(*arguments, launch=(), **options):
 
 def status(*addresses, options=(), timeout_ms=30_000):
     """The output of `zoo-server status --json`. Checks that the exit code matches the verdict."""
-    done = zoo_server("status", "--json", "--timeout", str(timeout_ms), *options, ",".join(addresses))
+    done = zoo_server("status", "--json", "--timeout", f"{timeout_ms}ms", *options, "--server", ",".join(addresses))
     assert done.stdout, done
     output = json.loads(done.stdout)
     assert done.returncode == EXIT_CODES[output["verdict"]], done
     assert [server["address"] for server in output["servers"]] == list(addresses), output
+    return output
+
+
+def client_port_status(server):
+    """What the client port alone reports. With `--server`, the command would go on to the admin port."""
+    done = zoo_server("status", "--json", "--timeout", "30s", "--alone", "--config", server.config_file)
+    output = json.loads(done.stdout)
+    assert done.returncode == EXIT_CODES[output["verdict"]], done
     return output
 
 

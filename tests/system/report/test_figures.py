@@ -50,9 +50,10 @@ def slow_writes(server, cleanup):
 
 
 def measure(folder, address, *words):
-    done = zoo_server("bench", *words, *LONE, "--hosts", address, "--json", "run.json", cwd=folder)
+    lone = ["--warm-up", "0"] if "watch" in words else LONE
+    done = zoo_server("bench", *words, *lone, "--server", address, "--json", cwd=folder)
     assert done.returncode == 0, done
-    return done.stdout, json.loads((folder / "run.json").read_text())
+    return done.stderr, json.loads(done.stdout)
 
 
 def test_only_answered_requests_count(server, slow_writes, tmp_path):
@@ -72,7 +73,7 @@ def test_a_stall_beyond_the_end_shows(slow_writes, tmp_path, words):
 
 def test_a_sweep_names_the_highest_sustained_rate(server, tmp_path):
     # The low rates allow 20 s for their only request.
-    text, runs = measure(tmp_path, server.address, "get", "--rate", "0.1,900M,0.05", "--duration", "1s", "--keep", "--hgrm", "run")
+    text, runs = measure(tmp_path, server.address, "get", "--rate", "0.1,900M,0.05", "--duration", "1s", "--keep-znodes", "--hgrm", "run")
     assert [(run["options"]["rate"], run["sustained"]) for run in runs] == [(0.1, True), (9e8, False), (0.05, True)]
     assert text.endswith("Highest sustained rate: 0.1 /s.\n") and re.search(r"^900,000,000 .* no .* #+$", text, re.M), text
     assert abs(runs[1]["operations"] + runs[1]["unsent"] - 9e8) <= 1

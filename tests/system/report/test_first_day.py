@@ -1,5 +1,6 @@
 """The examples of `zoo-server bench` work with a server's defaults, and its errors name the key that is in the way."""
 
+import os
 import re
 
 import pytest
@@ -12,19 +13,23 @@ KINDS = [pytest.param("zoo", marks=pytest.mark.system), pytest.param("apache", m
 
 
 def run(server, line):
-    done = zoo_server("bench", *line.split(), "--hosts", server.address, "--duration", "500ms", "--warm-up", "0", "--keys", "4")
+    keys = [] if line.startswith(("watch", "session")) else ["--keys", "4"]
+    done = zoo_server("bench", *line.split(), "--server", server.address, "--duration", "500ms", "--warm-up", "0", *keys)
     return done.returncode, done.stdout + done.stderr
 
 
 @pytest.mark.full
 def test_every_example_works(start_server, tmp_path):
     server = start_server(DEFAULTS)
-    examples = re.findall(r"^  zoo-server (bench .*?)  ", zoo_server("bench", "--help").stdout + zoo_server("--help").stdout, re.M)
+    examples = re.findall(r"^  zoo-server (bench .*?)(?:  |$)", zoo_server("bench", "--help").stdout + zoo_server("--help").stdout, re.M)
     assert len(examples) >= 11, examples
-    for words in map(str.split, [*examples, "bench watch"]):
-        more = [] if words[1] == "report" else ["--hosts", server.address, "--duration", "2s", "--warm-up", "0"]
-        done = zoo_server(*words, *more, cwd=tmp_path)
+    for example in [*examples, "bench watch"]:
+        line, _, file = example.partition(" > ")
+        more = [] if "report" in line or "--prepare-only" in line else ["--duration", "2s", "--warm-up", "0"]
+        done = zoo_server(*line.split(), *more, cwd=tmp_path, env=os.environ | {"ZOO_CONNECT": server.address})
         assert done.returncode == 0, done
+        if file:
+            (tmp_path / file).write_text(done.stdout)
 
 
 @pytest.mark.parametrize("kind", KINDS)

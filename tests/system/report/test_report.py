@@ -40,6 +40,12 @@ NAME = 'ours </script><b onload="x">&amp; 2'
 def bench(*words):
     done = zoo_server("bench", *words)
     assert done.returncode == 0, done
+    return done.stdout
+
+
+def save(file, *words):
+    with open(file, "w") as result:
+        result.write(bench(*words, "--json"))
 
 
 @pytest.fixture(scope="module")
@@ -53,21 +59,9 @@ def apache():
 @pytest.mark.parametrize("workload", [pytest.param(name, marks=() if name == "mix" else pytest.mark.full) for name in WORKLOADS])
 def test_bench_against_apache(apache, workload):
     """Runs the workload in a closed loop and at a fixed rate. The load generator checks every response."""
-    few = [
-        "--hosts",
-        apache.address,
-        "--duration",
-        "500ms",
-        "--warm-up",
-        "200ms",
-        "--keys",
-        "300",
-        "--watchers",
-        "20",
-        "--connections",
-        "8",
-        "--quiet",
-    ]
+    few = ["--server", apache.address, "--duration", "500ms", "--warm-up", "200ms", "--quiet"]
+    few += ["--watchers", "20"] if workload == "watch" else ["--connections", "8"]
+    few += [] if workload in ("create", "ephemeral", "session", "watch", "connect") else ["--keys", "300"]
     bench(workload, *few)
     bench(workload, *few, "--rate", "200", "--server-stages")
 
@@ -78,15 +72,15 @@ def test_bench_against_apache(apache, workload):
 @pytest.mark.parametrize("workload", ["lock", "election"])
 def test_recipes_against_apache(apache, workload):
     for contenders in ("1", "8", "50"):
-        bench(workload, "--hosts", apache.address, "--duration", "1s", "--warm-up", "0", "--connections", contenders, "--quiet")
+        bench(workload, "--server", apache.address, "--duration", "1s", "--warm-up", "0", "--connections", contenders, "--quiet")
 
 
 def two_runs(server, folder):
     """Makes two short runs against our server, and returns their result files."""
     files = [os.path.join(folder, f"{name}.json") for name in ("closed", "paced")]
-    few = ["--hosts", server.address, "--duration", "3s", "--warm-up", "500ms", "--quiet"]
-    bench("mix", *few, "--name", NAME, "--json", files[0], "--hgrm", os.path.join(folder, "closed"))
-    bench("mix", *few, "--rate", "500", "--name", "at a rate", "--json", files[1], "--server-stages")
+    few = ["--server", server.address, "--duration", "3s", "--warm-up", "500ms", "--quiet"]
+    save(files[0], "mix", *few, "--name", NAME, "--hgrm", os.path.join(folder, "closed"))
+    save(files[1], "mix", *few, "--rate", "500", "--name", "at a rate", "--server-stages")
     for file in files:
         with open(file) as text:
             run = json.load(text)
@@ -195,7 +189,7 @@ def test_report_page(start_server, tmp_path):
 @pytest.mark.full
 def test_report_plots_latency_against_throughput(server, tmp_path):
     file, page = tmp_path / "sweep.json", tmp_path / "report.html"
-    bench("get", "--hosts", server.address, "--rate", "1k,3k,9k,900M", "--duration", "2s", "--warm-up", "0", "--json", file)
+    save(file, "get", "--server", server.address, "--rate", "1k,3k,9k,900M", "--duration", "2s", "--warm-up", "0")
     runs = json.loads(file.read_text())
     # The verdicts and the stall must not depend on this machine.
     for run, is_sustained in zip(runs, (True, True, False, False), strict=True):

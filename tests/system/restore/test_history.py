@@ -79,7 +79,7 @@ def test_a_busy_server_is_not_called_corrupted(start_server, cleanup, rounds):
             zoo_binary(),
             "bench",
             "set",
-            "--hosts",
+            "--server",
             server.address,
             "--connections",
             "2",
@@ -100,7 +100,7 @@ def test_a_busy_server_is_not_called_corrupted(start_server, cleanup, rounds):
     wait_for("the server has written a snapshot", lambda: [path for path in folder.glob("snapshot.*") if len(path.suffix) == 17])
     for _ in range(rounds):
         assert "the log is valid" in succeeds("log", "verify", folder)
-        assert "DAMAGED" not in succeeds("log", "dump", "--to", "1", folder)
+        assert "DAMAGED" not in succeeds("log", "dump", "--to-zxid", "1", folder)
         assert "intact" in succeeds("snapshot", "verify", folder)
         assert "no change" in succeeds("backup", "history", folder, "/none", "--values")
     assert load.poll() is None

@@ -54,7 +54,7 @@ def test_three_of_five_are_destroyed(new_ensemble, keys):
     ensemble = new_ensemble(["zoo"] * 5, config=QUICK | keys)
     names, client = lose_three_of_five(ensemble)
     before = Path(ensemble[1].config_file).read_text()
-    assert recover(ensemble, (1, 2), "--members", "1,2") == 1
+    assert recover(ensemble, (1, 2), "--member-list", "1,2") == 1
     assert keys or Path(ensemble[1].config_file + ".bak").read_text() == before
     ensemble.start([1, 2])
     names = check_serve(ensemble, (1, 2), names)
@@ -112,7 +112,7 @@ def test_one_survivor_and_a_backup_that_reaches_further(new_ensemble, tmp_path):
     wait_archived(ensemble[leader], ensemble.zxid(leader))
     ensemble.kill(2, 3)
     assert "zoo-server backup restore" in succeeds("recover", ensemble[1].config_file)
-    recover(ensemble, [1], "--members", "1")
+    recover(ensemble, [1], "--member-list", "1")
     ensemble.spawn([1])
     check_serve(ensemble, [1], names)
     wait_archived(ensemble[1], ensemble.zxid(1))
@@ -125,6 +125,6 @@ def test_a_list_that_takes_the_own_client_port_changes_nothing(new_server):
     Path(server.data_folder, "myid").write_text("1")
     server.write_config()
     before = Path(server.config_file).read_text()
-    done = zoo_server("recover", server.config_file, "--join", "0x200000000", "--members", "2,1=127.0.0.1:2881:3881", "--yes")
+    done = zoo_server("recover", server.config_file, "--join", "0x200000000", "--member-list", "2,1=127.0.0.1:2881:3881", "--yes")
     assert done.returncode == 2 and "server 1 would lose its client port" in done.stderr, done
     assert Path(server.config_file).read_text() == before

@@ -72,7 +72,7 @@ def test_random_zxids(new_ensemble, new_server, tmp_path, seed):
     for zxid in choices.sample(sorted(states), count):
         shutil.rmtree(server.data_folder, ignore_errors=True)
         firsts.add(restore(archive, server, "--to-zxid", hex(zxid), "--keep-sessions"))
-        header, *items = dump("snapshot", server.data_folder, "--data")
+        header, *items = dump("snapshot", server.data_folder, "--values")
         tree = {item["path"]: base64.b64decode(item["data"]) for item in items if item["item"] == "znode" and item["path"][1:].isdigit()}
         assert (header["digest"], tree) == (digests[zxid], states[zxid]), hex(zxid)
     assert len(firsts) == count and min(firsts) > max(digests)

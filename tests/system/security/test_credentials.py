@@ -1,9 +1,11 @@
 """A member notices credentials that would fail at the next election, and `certs` harms no file."""
 
 import contextlib
+import os
 import re
 import shutil
 import subprocess
+import time
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ import pytest
 from tests.system.clients.credentials import sasl_keys
 from tests.system.ensemble.secured import Authority
 from tests.system.ensemble.test_sasl import DIGEST, MEMBER, step_keys
+from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.kdc import REALM, Kdc
 from tests.system.lib.servers import free_port
@@ -32,8 +35,9 @@ def openssl_ca(out, *words):
     )
 
 
-def publish(out, seconds=90 * 86400):
-    openssl_ca(out, "-gencrl", "-crlsec", str(seconds), "-out", "next.crl")
+def publish(out, seconds=90 * 86400, age=0):
+    issued = time.strftime("%Y%m%d%H%M%SZ", time.gmtime(time.time() - age))
+    openssl_ca(out, "-gencrl", "-crl_lastupdate", issued, "-crlsec", str(seconds), "-out", "next.crl")
     (out / "next.crl").rename(out / "list.crl")
 
 
@@ -60,8 +64,8 @@ def start_with_admin_ports(ensemble):
 def secured(new_ensemble, tmp_path):
     """Three members that share the files in `tmp_path`, and check revocation lists. `certs` has its folder in `ca`."""
     out = tmp_path / "ca"
-    certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--days", "100")
-    publish(out)
+    certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--valid-for", "1d")
+    publish(out, age=DAY)
     shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
     ensemble = new_ensemble(
         config={
@@ -137,13 +141,16 @@ def test_a_renewal_keeps_the_options_and_outlasts_an_election(secured, tmp_path)
     assert not warnings(secured[secured.wait_settled()])
 
 
+@pytest.mark.cc
 def test_deadlines_warn_in_advance(secured, tmp_path):
     out, member = tmp_path / "ca", secured[1]
-    assert not warnings(member)
-    certs(out, "127.0.0.1", "--days", "13")
+    assert not warnings(member), "the certificate lasts only a day, but it is new"
+    clock = Clock(tmp_path)
+    clock.set(-87 * DAY)
+    zoo_server("certs", "127.0.0.1", "--valid-for", "100d", "--out", out, check=True, env=os.environ | clock.environment)
     shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
     wait_warnings(member, "certificate_expiring")
-    publish(out, 3000)
+    publish(out, 3000, age=DAY // 2)
     wait_warnings(member, "certificate_expiring", "revocation_list_expiring")
     metrics = fetch(member, "/metrics").body.decode()
     certificate, revocation_list = (

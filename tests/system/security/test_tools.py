@@ -22,14 +22,14 @@ def run(*words, **environment):
 
 def all_commands_work(server, archive, options, user, **environment):
     shell = ["shell", "-server", server.address, *options]
-    commands = [[*shell, "create", "/app", "data"], ["bench", "get", "--hosts", server.address, *BENCH, *options]]
+    commands = [[*shell, "create", "/app", "data"], ["bench", "get", "--server", server.address, *BENCH, *options]]
     if server.kind == "zoo":
         commands += [
             ["backup", "create", server.config_file, "--to", archive, *options],
             [*shell, "delete", "/app"],
-            ["backup", "extract", archive, "/app", "--into", server.address, *options],
+            ["backup", "extract", archive, "/app", "--server", server.address, *options],
         ]
-    for words in [*commands, ["status", server.address, *options], [*shell, "delete", "/app"], [*shell, "whoami"]]:
+    for words in [*commands, ["status", "--server", server.address, *options], [*shell, "delete", "/app"], [*shell, "whoami"]]:
         done = run(*words, **environment)
         assert done.returncode == 0, done
     assert f"sasl: {user}" in done.stdout, done
@@ -50,7 +50,7 @@ def test_every_way_to_give_a_password(start_server, tmp_path, kind):
     ]
     for number, (options, environment) in enumerate(ways):
         all_commands_work(server, tmp_path / f"archive-{number}", options, "jack", **environment)
-    for words in (["shell", "-server", server.address, "ls", "/"], ["bench", "get", "--hosts", server.address, *BENCH]):
+    for words in (["shell", "-server", server.address, "ls", "/"], ["bench", "get", "--server", server.address, *BENCH]):
         done = run(*words, ZOO_AUTH="sasl:jack:hunter2")
         assert done.returncode == 1 and "password" in done.stderr and "hunter2" not in done.stderr, done
 
@@ -64,7 +64,7 @@ def test_only_a_login_that_was_asked_for_must_work(start_server, tmp_path):
         assert run(*shell, "ls", "/", JVMFLAGS=f"-Djava.security.auth.login.config={file}").returncode == 0
         assert run(*shell, "--jaas", file, "ls", "/").returncode == 1
     assert "digest: bob" in run(*shell, "--auth", "digest:bob:pw", "whoami").stdout
-    assert run("bench", "get", "--hosts", server.address, *BENCH, "--auth", "digest:bob:pw").returncode == 0
+    assert run("bench", "get", "--server", server.address, *BENCH, "--auth", "digest:bob:pw").returncode == 0
 
 
 @pytest.mark.kdc
@@ -97,8 +97,8 @@ def test_no_message_shows_a_secret(tmp_path):
         ["run", "-D", "ssl.keyStore.password:hunter2"],
         ["backup", "list", "s3://key:hunter2@bucket"],
         ["backup", "list", "s3://bucket/zk"],
-        ["status", "https://super:hunter2@localhost"],
-        ["top", "super:hunter2@localhost:8080"],
+        ["status", "--server", "https://super:hunter2@localhost"],
+        ["top", "--server", "super:hunter2@localhost:8080"],
         ["shell", "--auth", "hunter2", "ls", "/"],
     ]:
         done = run(

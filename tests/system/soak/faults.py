@@ -6,7 +6,6 @@ from collections import Counter
 from contextlib import ExitStack, contextmanager
 
 from tests.system.backup.helpers import away
-from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files, flip_bit, used_length, used_segments
 from tests.system.lib.disks import fill, frozen_file_system, give_room
 from tests.system.lib.reconfig import reconfig
@@ -49,8 +48,7 @@ class Faults:
         member = self.ensemble[identity]
         # The command fails while the members still recover from an earlier fault.
         self.stage.wait(
-            f"{member.name} takes the leadership",
-            lambda: member.mode() == "leader" or zoo_server("transfer", "--to", member.address).returncode == 0,
+            f"{member.name} takes the leadership", lambda: member.mode() == "leader" or self.stage.transfer(member, "--to-member")
         )
 
     def _wait_replaced(self, victim):
@@ -202,9 +200,7 @@ class Faults:
         """To the victim, or away from it if it leads."""
         member = self.ensemble[victim]
         if member.mode() == "leader":
-            self.stage.wait(
-                f"{member.name} yields", lambda: zoo_server("transfer", member.address).returncode == 0 or member.mode() == "follower"
-            )
+            self.stage.wait(f"{member.name} yields", lambda: self.stage.transfer(member, "--from-member") or member.mode() == "follower")
         else:
             self._make_leader(victim)
         yield

@@ -9,8 +9,10 @@ from pathlib import Path
 from tests.system.backup.helpers import archiving
 from tests.system.ensemble.secured import Authority
 from tests.system.lib import curator, reconfig, releases
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
+from tests.system.lib.frames import digest_id
 
 MEMBERS, OBSERVER = (1, 2, 3, 4, 5, 6), 6
 # A restart would hide a leak, so these processes run from the start to the end.
@@ -21,7 +23,8 @@ DISK_MEGABYTES = 500
 CONFIG = (
     SAMPLE_CONFIG
     | reconfig.CONFIG
-    | {"preAllocSize": 16 << 10, "snapCount": 10_000, "4lw.commands.whitelist": "*,ydld,rqld"}
+    | {"preAllocSize": 16 << 10, "snapCount": 10_000, "4lw.commands.whitelist": "*"}
+    | {"admin.enableServer": "true", "DigestAuthenticationProvider.superDigest": digest_id("super:secret")}
     | ({} if "ZOO_TEST_LARGE" in os.environ else {"zoo.shards": 2, "zoo.pin": "false"})
 )
 # The bound of every wait. It is far above all timeouts, so that only a lack of progress reaches it.
@@ -62,6 +65,13 @@ class Stage:
     def wait(self, what, condition):
         # Most conditions ask the servers, so the usual rate would be a load of its own.
         return self.ensemble.wait(what, lambda: condition() or time.sleep(0.1), PATIENCE)
+
+    def transfer(self, member, option):
+        """Moves the leadership to or from this member. Returns whether that has succeeded."""
+        return (
+            zoo_server("transfer", "--server", member.address, option, str(member.identity), "--auth", "digest:super:secret").returncode
+            == 0
+        )
 
     def figure(self, identity, name):
         """A number from `mntr`. Most are absent while the member does not serve."""

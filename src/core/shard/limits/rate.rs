@@ -108,18 +108,7 @@ impl Limit {
     /// # Errors
     /// With advice, if the text is no positive whole number.
     pub fn parse_rate(text: &str) -> Result<NonZeroU64, String> {
-        let units = [("k", 1000), ("M", 1_000_000), ("G", 1_000_000_000), ("", 1)];
-        let rate = |(suffix, unit)| {
-            text.strip_suffix('B')
-                .unwrap_or(text)
-                .strip_suffix(suffix)?
-                .parse::<u64>()
-                .ok()?
-                .checked_mul(unit)?
-                .try_into()
-                .ok()
-        };
         let advice = || format!("{text:?} is not a rate; write a whole number above 0, such as 1000, 5k or 2M");
-        units.into_iter().find_map(rate).ok_or_else(advice)
+        crate::count::parse_whole(text).and_then(NonZeroU64::new).ok_or_else(advice)
     }
 }

@@ -125,7 +125,7 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
-# The rules of `zoo-server dashboard alerts`. They cover all ensembles, so enable them in one release per Prometheus.
+# The rules of `zoo-server generate alerts`. They cover all ensembles, so enable them in one release per Prometheus.
 prometheusRule:
   enabled: false
   labels: {}

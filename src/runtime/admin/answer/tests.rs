@@ -94,6 +94,7 @@ fn status() -> Status {
     let paths = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect::<BTreeSet<_>>();
     Status {
         transfer_refused: None,
+        admin_port: None,
         keeper: Default::default(),
         log: Default::default(),
         io_backend: None,

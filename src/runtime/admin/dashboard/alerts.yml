@@ -1,4 +1,4 @@
-# Prometheus alert rules for zoo-server, from `zoo-server dashboard alerts`.
+# Prometheus alert rules for zoo-server, from `zoo-server generate alerts`.
 # Save them as a file, and list that file under `rule_files` in prometheus.yml.
 #
 # Servers with the same `job` and `namespace` labels count as one ensemble. The `namespace` label may be absent.
@@ -379,12 +379,11 @@ groups:
   - name: zoo-server-security
     rules:
       - alert: ZooCertificateExpiresSoon
-        expr: zoo_certificate_expiry_timestamp_seconds - time() < 14 * 86400
-        for: 10m
+        expr: zoo:server:warning{warning="certificate_expiring"} == 1
         labels:
           severity: warning
         annotations:
-          summary: "The {{ $labels.port }} certificate of {{ $labels.instance }} has less than 14 days left."
+          summary: "A certificate of {{ $labels.instance }}, or its CA, expires soon. The log names the port."
           description: >-
             New connections fail after the certificate or its CA has expired. Replace it as the security guide describes.
             If the file is already new, search the log for "cannot reload certificates", and check that the reload is on.

@@ -40,6 +40,7 @@ fn needs_helper_thread(command: FourLetterCommand) -> bool {
 fn kind(command: FourLetterCommand) -> Option<QueryKind> {
     match command {
         FourLetterCommand::Ruok
+        | FourLetterCommand::Admp
         | FourLetterCommand::Apiv
         | FourLetterCommand::Ftfl
         | FourLetterCommand::Isro
@@ -246,6 +247,7 @@ impl Host {
             },
             about: current_about(info, shared),
             io_backend: Some(shared.health_monitor.io_backend()),
+            admin_port: shared.admin_port.get().cloned(),
             keeper: shard.keeper_features(),
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()

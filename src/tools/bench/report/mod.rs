@@ -53,10 +53,7 @@ pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
 /// Checks the format and the required fields of a result file.
 fn checked(run: Value) -> Result<Value, String> {
     if run["format"] != FORMAT {
-        return Err(format!(
-            "not a result file written by --json (format is {}, expected \"{FORMAT}\")",
-            run["format"]
-        ));
+        return Err(format!("not a result file from --json (format is {}, expected \"{FORMAT}\")", run["format"]));
     }
     match FIELDS.iter().find(|field| run[**field].is_null()) {
         Some(field) => Err(format!("missing field {field}")),

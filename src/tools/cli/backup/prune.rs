@@ -11,6 +11,7 @@ use super::common::{failure, mebibytes, parse_time, progress, recovery_options, 
 use crate::cli::failure::Failure;
 use crate::command::logging::print_text;
 use crate::command::progress::ProgressLine;
+use crate::command::units::parse_duration;
 use crate::store::Location;
 
 /// Options of `backup prune`.
@@ -28,7 +29,7 @@ pub(in crate::cli) struct PruneArgs {
     store: Location,
 
     /// Keep the states of this last period, such as 14d or 12h. A wrong clock does not shorten it, so more may stay.
-    #[arg(long, value_name = "PERIOD", value_parser = humantime::parse_duration, group = "extent")]
+    #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "extent")]
     keep: Option<Duration>,
 
     /// Remove what only the states before this time need, such as 2026-12-18T20:00:00Z.
@@ -39,8 +40,8 @@ pub(in crate::cli) struct PruneArgs {
     #[arg(long, requires = "timeline", group = "extent")]
     all: bool,
 
-    /// With --all: also if it is the last timeline, which servers may still be writing.
-    #[arg(long, requires = "all")]
+    /// With --all: also if servers may still be writing the timeline, as with the last one.
+    #[arg(long, requires = "all", conflicts_with_all = ["keep", "before"])]
     even_last: bool,
 
     /// The timeline, as `backup list` shows it. Default: the last one.
@@ -66,13 +67,18 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     if args.all && !can_restore_any(store, &others)? {
         return Err(ArchiveError::OutOfReach(format!("no timeline but {number} can be restored, so it must stay")));
     }
-    if args.all && !args.even_last && others.iter().all(|&other| other < number) {
+    let timeline = Timeline::read(store, number)?;
+    let is_replaced_by = |&other: &u32| {
+        other > number && Timeline::read(store, other).is_ok_and(|later| !timeline.has_outlived_start_of(&later))
+    };
+    if args.all && !args.even_last && !others.iter().any(is_replaced_by) {
         return Err(ArchiveError::OutOfReach(format!(
-            "timeline {number} is the last one, so servers may still be writing it; if it must go, add --even-last"
+            "no timeline began after the last write to {number}, so servers may still be writing it; if it must go, add \
+             --even-last"
         )));
     }
     let keep = args.keep.map(Keep::Last).or_else(|| args.before.map(Keep::Since)).unwrap_or(Keep::Nothing);
-    let mut retention = Retention::for_operator(store, &Timeline::read(store, number)?, keep, clock::wall())?;
+    let mut retention = Retention::for_operator(store, &timeline, keep, clock::wall())?;
     let (count, bytes) = (retention.objects().len(), retention.objects().map(|(_, len)| len).sum());
     let rest = retention.anchor().map(|anchor| format!("; it restores from {} on", stamp_text(anchor)));
     if args.dry_run {

@@ -15,8 +15,8 @@ use crate::store::Location;
 /// Options of `backup restore`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-The server must be stopped, and its folders zoo-1 must be empty. In an ensemble, run the same command on every member
-before you start any of them. The members and all other settings come from zoo.cfg. All sessions end, because their
+The server must be stopped, and its folders zoo-1 must be empty. In an ensemble, run the same command on every member \
+before you start any of them. The members and all other settings come from zoo.cfg. All sessions end, because their \
 clients may have seen writes that the restore undoes.
 
 Examples:

@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
+use clap::builder::TypedValueParser;
 use clap::{Args, ValueHint};
 use zoo_runtime::rt::signal;
 use zoo_runtime::rt::temp_dir::TempDir;
@@ -34,15 +35,20 @@ use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::command::connect::ServerArgs;
 use crate::command::logging::{print_error, print_text};
 use crate::command::setting::parse_setting;
+use crate::command::units::count_in;
 
 const POLL_PERIOD: Duration = Duration::from_millis(50);
 
 const AFTER_HELP: &str = "\
 Examples:
-  zoo-server dev --members 3                   runs until Ctrl-C, and then removes its data
-  zoo-server dev --dir demo -D tickTime=500    keeps its data, logs and backup archive in demo
-  zoo-server dev kill leader                   in a second terminal
-  zoo-server dev start                         starts that member again
+  # runs until Ctrl-C, and then removes its data
+  zoo-server dev --members 3
+  # keeps its data, logs and backup archive in demo
+  zoo-server dev --dir demo -D tickTime=500
+  # in a second terminal
+  zoo-server dev kill leader
+  # starts that member again
+  zoo-server dev start
 
 In a script, start it with &, and then run: eval \"$(zoo-server dev env)\"
 
@@ -61,7 +67,7 @@ pub(super) struct DevArgs {
     targets: Vec<String>,
 
     /// The number of members, from 1 to 9.
-    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
+    #[arg(long, value_name = "COUNT", default_value_t = 3, value_parser = count_in(1..=9).map(|count| count as u16))]
     members: u16,
 
     /// The client port of member 1. All other ports are among the next 40.

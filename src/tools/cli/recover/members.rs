@@ -1,4 +1,4 @@
-//! The option `--members`: the list with which the ensemble continues.
+//! The option `--member-list`: the list with which the ensemble continues.
 
 use std::collections::BTreeMap;
 
@@ -22,8 +22,8 @@ impl NewMembers {
     pub(super) fn parse(text: Option<&str>, quorum: &QuorumConfig, is_chosen: bool) -> Result<Self, Failure> {
         let invalid = |problem: String| {
             let advice =
-                "list this member and the others, as in --members 1,2,'4=zk4:2888:3888;2181'; nothing was changed";
-            Failure::new(EXIT_CONFIG, format!("--members: {problem}"), None, Some(advice))
+                "list this member and the others, as in --member-list 1,2,'4=zk4:2888:3888;2181'; nothing was changed";
+            Failure::new(EXIT_CONFIG, format!("--member-list: {problem}"), None, Some(advice))
         };
         let list = text.map_or_else(|| Ok(quorum.ensemble.clone()), |text| list_of(text, quorum)).map_err(invalid)?;
         let (my_id, id) = (quorum.own.id, quorum.own.id.0);

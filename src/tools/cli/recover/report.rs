@@ -47,7 +47,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
         return format!("{text}You cannot continue from here, because {problem}: {advice}.\n");
     }
     if data.epochs.lineage.is_newly_restored() {
-        let join = format!("{} --members LIST --join {last}", command(args));
+        let join = format!("{} --member-list LIST --join {last}", command(args));
         return format!(
             "{text}This member begins a new timeline. To let another member join it, run there:\n  {join}\n"
         );
@@ -58,8 +58,8 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     let flag = if doubt(data).is_some() { " --even-in-doubt" } else { "" };
     let _ = writeln!(
         text,
-        "To continue from this server, add the ids of the other survivors to --members, and run:\n  \
-         {} --members {id} --accept {last}{flag}",
+        "To continue from this server, add the ids of the other survivors to --member-list, and run:\n  \
+         {} --member-list {id} --accept {last}{flag}",
         command(args)
     );
     text
@@ -91,7 +91,7 @@ pub(super) fn after_accept(args: &RecoverArgs, members: Option<&NewMembers>, fir
         return text
             + "Start this server. To add members later, see \"Two of three servers are gone\" in the backup guide.\n";
     }
-    let list = args.members.as_ref().map(|list| format!(" --members {}", quoted(list))).unwrap_or_default();
+    let list = args.members.as_ref().map(|list| format!(" --member-list {}", quoted(list))).unwrap_or_default();
     let _ = writeln!(
         text,
         "Run this command on the other members ({}), with their own zoo.cfg. Then start ALL members.\n  \

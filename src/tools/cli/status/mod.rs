@@ -2,6 +2,7 @@
 
 mod print;
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,12 +16,11 @@ use zoo_runtime::client::HostPort;
 use super::args::StatusArgs;
 use super::configure::environment;
 use super::failure::Failure;
-use super::survey::{Survey, parse_hosts};
+use super::survey::Survey;
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::command::columns::printable;
 use crate::command::connect::Credentials;
 use crate::command::logging::{print_error, print_text};
-use crate::command::units::parse_duration;
 use crate::config::{self, Source};
 
 /// The exit code if clients cannot write, or if no server responds.
@@ -28,9 +28,6 @@ const EXIT_UNAVAILABLE: u8 = 3;
 
 /// The exit code if the answer depends on members that cannot be asked.
 const EXIT_UNKNOWN: u8 = 4;
-
-/// The default ports of a local server. The admin port comes first, because it reports more.
-const LOCAL_PORTS: &str = "127.0.0.1:8080,127.0.0.1:2181";
 
 const WAIT_PERIOD: Duration = Duration::from_millis(500);
 
@@ -56,17 +53,18 @@ impl Outcome {
 
 pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
-    // `--wait 90s zk1` and `--wait zk1` must both work, so clap takes the time for a server.
     let args = &mut args.clone();
-    if args.wait.is_some()
-        && let Some(at) = args.servers.iter().position(|word| parse_duration(word).is_ok())
-    {
-        args.wait = parse_duration(&args.servers.remove(at)).ok();
+    if let Some(list) = args.list.take() {
+        args.survey.servers.server = Some(list);
     }
-    let (hosts, credentials) = addresses(args).map_err(invalid)?;
+    let own = args.config.as_deref().map(|file| own_port(args, file)).transpose().map_err(invalid)?;
     let (begun, mut shown) = (Instant::now(), String::new());
     loop {
-        let outcome = judge(args, &hosts, credentials.clone()).map_err(invalid)?;
+        let survey = match own.clone() {
+            Some((port, credentials)) => Survey::of(&[port], credentials, args.survey.timeout),
+            None => args.survey.ask().map_err(invalid)?,
+        };
+        let outcome = judge(args, survey).map_err(invalid)?;
         if outcome.code() == 0 || args.wait.is_none_or(|wait| begun.elapsed() >= wait) {
             print_text(&if args.json { print::json(&outcome) } else { print::table(&outcome) });
             return Ok(ExitCode::from(outcome.code()));
@@ -79,13 +77,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     }
 }
 
-fn judge(args: &StatusArgs, hosts: &[HostPort], credentials: Credentials) -> Result<Outcome, String> {
-    let mut survey = Survey::of(hosts, credentials, Duration::from_millis(args.timeout.into()));
-    if args.servers.is_empty()
-        && let Some(first) = survey.answers.iter().position(|answer| answer.health().is_some())
-    {
-        survey.answers = vec![survey.answers.swap_remove(first)];
-    }
+fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
         let named = survey.answers.clone();
         survey.complete();
@@ -116,14 +108,7 @@ fn judge(args: &StatusArgs, hosts: &[HostPort], credentials: Credentials) -> Res
     Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
 }
 
-fn addresses(args: &StatusArgs) -> Result<(Vec<HostPort>, Credentials), String> {
-    match &args.config {
-        Some(file) => {
-            let port =
-                config::own_port(&Source::File(file.clone()), &environment(), &[]).map_err(|it| it.to_string())?;
-            args.connect.for_own(&port).map(|(host, credentials)| (vec![host], credentials))
-        }
-        None if args.servers.is_empty() => Ok((parse_hosts(&[LOCAL_PORTS])?, args.connect.credentials()?)),
-        None => Ok((parse_hosts(&args.servers)?, args.connect.credentials()?)),
-    }
+fn own_port(args: &StatusArgs, file: &Path) -> Result<(HostPort, Credentials), String> {
+    let port = config::own_port(&Source::File(file.to_owned()), &environment(), &[]).map_err(|it| it.to_string())?;
+    args.survey.connect.for_own(&port)
 }

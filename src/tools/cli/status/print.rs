@@ -47,12 +47,15 @@ const fn name(verdict: &Verdict) -> &'static str {
     if verdict.is_certain { verdict.level.name() } else { "unknown" }
 }
 
-/// One line for each server's view of the archive, its scrub, and each of its limits and nearly full znodes.
+/// One line for each server's view of the archive, a problem of its scrub, and each of its limits and nearly full znodes.
 fn details(answers: &[Answer]) -> Vec<String> {
     let reports = || answers.iter().filter_map(|answer| Some((&answer.address, answer.health()?)));
     let backups =
         reports().filter_map(|(address, health)| Some(format!("{address} backup: {}", health.backup.as_ref()?)));
-    let scrubs = reports().filter_map(|(address, health)| Some(format!("{address} scrub: {}", health.scrub?)));
+    let scrubs = reports().filter_map(|(address, health)| {
+        let scrub = health.scrub.filter(|scrub| scrub.is_late() || scrub.repairs > 0 || scrub.unrepaired > 0)?;
+        Some(format!("{address} scrub: {scrub}"))
+    });
     let limits =
         reports().flat_map(|(address, health)| health.limits.iter().map(move |own| format!("{address} limit: {own}")));
     let znodes = reports()

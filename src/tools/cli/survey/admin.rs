@@ -1,86 +1,119 @@
-//! Runs an admin command on all members, for `top` and `limit`.
+//! Runs an admin command on all members, for `top`, `limit` and `transfer`.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
-use clap::Args;
 use serde_json::Value;
+use zoo_core::ids::ServerId;
+use zoo_runtime::admin::health::Health;
 use zoo_runtime::admin::verdict::Port;
 use zoo_runtime::client::HostPort;
 
 use super::ask::Server;
-use super::{Answer, Survey, parse_hosts};
-use crate::cli::EXIT_CONFIG;
+use super::{Answer, Survey, SurveyArgs};
 use crate::cli::failure::Failure;
-use crate::command::connect::ConnectArgs;
+use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
+use crate::command::columns::printable;
 
-const CLIENT_PORT: u16 = 2181;
-const ADMIN_PORT: u16 = 8080;
+/// The advice if a member cannot be asked.
+pub(in crate::cli) const NAME_MEMBERS: &str = "name the running members with --server or ZOO_CONNECT. Name their admin ports if those are mapped, or differ in TLS";
 
-/// How to reach the admin ports of an ensemble.
-#[derive(Args, Clone, Debug)]
-pub(in crate::cli) struct AdminArgs {
-    /// The admin ports of one or more members. The others are found. A host without a port, or with port 2181, means
-    /// port 8080.
-    #[arg(value_name = "HOST:PORT,...", default_value = "127.0.0.1:8080")]
-    servers: Vec<String>,
-
-    /// How long to wait for each response, in milliseconds.
-    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = clap::value_parser!(u32).range(1..))]
-    timeout: u32,
-
-    #[command(flatten)]
-    connect: ConnectArgs,
+/// A member whose admin port answers.
+#[derive(Clone)]
+pub(in crate::cli) struct Member {
+    /// The address that was named or found.
+    pub(in crate::cli) address: HostPort,
+    pub(in crate::cli) health: Health,
+    admin_port: HostPort,
 }
 
 /// The members of an ensemble, and the operator's credentials.
 pub(in crate::cli) struct Members {
     survey: Survey,
-    pub(in crate::cli) authorization: Option<String>,
-    /// The admin ports that answer, one for each member.
-    pub(in crate::cli) ports: Vec<HostPort>,
+    authorization: Option<String>,
+    pub(in crate::cli) reached: Vec<Member>,
     /// The other addresses, each with the reason.
     pub(in crate::cli) missing: Vec<(HostPort, String)>,
 }
 
-impl AdminArgs {
+impl Members {
     /// Finds the members. `needs_identity` says whether the command is only for administrators.
-    pub(in crate::cli) fn members(&self, needs_identity: bool) -> Result<Members, Failure> {
+    pub(in crate::cli) fn find(args: &SurveyArgs, needs_identity: bool) -> Result<Self, Failure> {
         let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
-        let credentials = self.connect.credentials().map_err(invalid)?;
-        let authorization = credentials.authorization(needs_identity).map_err(invalid)?;
-        let mut hosts = parse_hosts(&self.servers).map_err(invalid)?;
-        hosts.iter_mut().filter(|host| host.port == CLIENT_PORT).for_each(|host| host.port = ADMIN_PORT);
-        let timeout = Duration::from_millis(self.timeout.into());
-        let mut survey = Survey::of(&hosts, credentials, timeout);
+        if args.connect.kerberos || args.connect.kerberos_service.is_some() {
+            return Err(invalid("an admin port takes no Kerberos ticket; use --auth or --cert".to_owned()));
+        }
+        let mut survey = args.ask().map_err(invalid)?;
+        let authorization = survey.credentials.authorization(needs_identity).map_err(invalid)?;
         survey.complete();
-        let (mut ports, mut missing, mut ids) = (Vec::new(), Vec::new(), Vec::new());
-        for Answer { address, id, report, .. } in survey.answers.clone() {
-            match report {
-                // Two names of one member must not double its load.
-                Ok((Port::Admin, _)) if id.is_some() && ids.contains(&id) => {}
-                Ok((Port::Admin, _)) => {
-                    ids.push(id);
-                    ports.push(address);
+        let (mut reached, mut missing) = (Vec::<Member>::new(), Vec::new());
+        for Answer { address, id, report, admin, .. } in survey.answers.clone() {
+            match (report, admin.unwrap_or_else(|| Ok(address.clone()))) {
+                (Ok((Port::Admin, health)), Ok(admin_port)) => {
+                    // Two names of one member must not double its load.
+                    if !reached.iter().any(|own| own.admin_port == admin_port || id.is_some() && own.health.id == id) {
+                        reached.push(Member { address, health, admin_port });
+                    }
                 }
-                Ok((Port::Client, _)) => missing.push((
-                    address,
-                    "only a client port answers; name its admin port, unless it is Apache's server".to_owned(),
-                )),
-                Err(miss) => missing.push((address, miss.texts().1.to_owned())),
+                (Ok(_), port) => missing.push((address, port.err().unwrap_or_default())),
+                (Err(miss), _) => missing.push((address, miss.texts().1.to_owned())),
             }
         }
-        if survey.membership.is_none() && ids.iter().any(Option::is_some) {
-            missing.push((hosts[0].clone(), "the other members could not be found".to_owned()));
+        if let Some(member) = reached.iter().find(|own| survey.membership.is_none() && own.health.id.is_some()) {
+            missing.push((member.address.clone(), "the other members could not be found".to_owned()));
         }
-        Ok(Members { survey, authorization, ports, missing })
+        Ok(Self { survey, authorization, reached, missing })
     }
-}
 
-impl Members {
-    /// Runs the command at these ports. `command` may have a query, and a `body` makes the request a `POST`.
+    /// The address that was tried for the member with this id.
+    pub(in crate::cli) fn address_of(&self, id: ServerId) -> Option<&HostPort> {
+        self.survey.answers.iter().find(|own| own.id == Some(id)).map(|own| &own.address)
+    }
+
+    /// Asks a member for its health again.
+    pub(in crate::cli) fn health(&self, member: &Member) -> Option<Health> {
+        self.survey.in_parallel(std::iter::once((&member.admin_port, Server::ask_admin_port))).pop()?.ok()
+    }
+
+    /// Fails with advice if any of these members has responded that the operator lacks the right to a command.
+    pub(in crate::cli) fn check_rights(
+        &self,
+        asked: &[Member],
+        responses: &[Result<Value, String>],
+    ) -> Result<(), Failure> {
+        let problems = asked.iter().zip(responses).filter_map(|(member, own)| Some((member, own.as_ref().err()?)));
+        let denials: Vec<_> = problems.filter(|(_, problem)| problem.starts_with("Not auth")).collect();
+        let Some(&(member, problem)) = denials.first() else { return Ok(()) };
+        // Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
+        let entries =
+            denials.iter().filter_map(|(_, own)| own.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
+        let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
+        let advice = if entries.is_empty() || self.authorization.as_deref() != Some("ip") {
+            "check the credentials. They must be the super user's, or have all permissions in the ACL of / if \
+             admin.clientControl.enabled allows that. Without --auth and ZOO_AUTH, your certificate or address counts"
+                .to_owned()
+        } else {
+            format!(
+                "add {entries} to the ACL of /, or log in as the super user with --auth. Only if `getAcl /` shows nothing but \
+                 world:anyone, run: zoo-server shell --server {} setAcl / world:anyone:cdrwa,{entries}",
+                self.client_port(member).map_or_else(|| "HOST:CLIENT_PORT".to_owned(), |port| port.to_string())
+            )
+        };
+        let problem = format!("nothing was changed: {}", problem.split(": log in").next().unwrap_or_default());
+        Err(failure(EXIT_FAILED, &problem, Some(&member.address), &advice))
+    }
+
+    fn client_port(&self, member: &Member) -> Option<HostPort> {
+        if member.address != member.admin_port {
+            return Some(member.address.clone());
+        }
+        let configuration = self.run(std::slice::from_ref(member), "configuration", None).pop()?.ok()?;
+        Some(HostPort { port: configuration["client_port"].as_u64()?.try_into().ok()?, ..member.address.clone() })
+    }
+
+    /// Runs the command on these members. `command` may have a query, and a `body` makes the request a `POST`.
     pub(in crate::cli) fn run(
         &self,
-        ports: &[HostPort],
+        members: &[Member],
         command: &str,
         body: Option<&Value>,
     ) -> Vec<Result<Value, String>> {
@@ -97,6 +130,12 @@ impl Members {
                 None => Err("the response is not that of a zoo-server".to_owned()),
             }
         };
-        self.survey.in_parallel(ports.iter().map(|port| (port, job.clone())))
+        self.survey.in_parallel(members.iter().map(|member| (&member.admin_port, job.clone())))
     }
+}
+
+/// A failure that quotes a server, whose text must not control the terminal.
+pub(in crate::cli) fn failure(code: u8, problem: &str, place: Option<&HostPort>, advice: &str) -> Failure {
+    let [problem, advice] = [problem, advice].map(|text| printable(&[text.to_owned()]));
+    Failure::new(code, problem.trim_end(), place.map(|own| own as _), Some(advice.trim_end()))
 }

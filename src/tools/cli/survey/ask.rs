@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -13,6 +14,7 @@ use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::{NOT_SERVING, Srvr, field};
 use zoo_runtime::admin::verdict::Port;
 use zoo_runtime::client::{self, HostPort};
+use zoo_runtime::rt::resolver;
 
 use super::parse_hosts;
 use crate::command::connect::Credentials;
@@ -58,7 +60,41 @@ impl Server {
         Ok((Port::Client, health))
     }
 
-    fn ask_admin_port(&self) -> Result<Health, String> {
+    /// Asks this client port where its admin port is, and that port for the server's health.
+    pub(super) fn find_admin_port(&self) -> Result<(HostPort, Health), String> {
+        // Apache logs a warning for a command that it does not know.
+        if Srvr::parse(&self.send("srvr")?).and_then(|srvr| srvr.version).is_some_and(|it| !it.contains("zoo-server")) {
+            return Err("this is Apache's server, which lacks the command".to_owned());
+        }
+        let told: Value = serde_json::from_str(&self.send("admp")?).map_err(|_| "this is not a current zoo-server")?;
+        let bound: Option<SocketAddr> = told["address"].as_str().and_then(|address| address.parse().ok());
+        let bound = bound.ok_or("it has no admin port; see admin.enableServer and admin.serverPort")?;
+        let mut addresses = vec![bound];
+        if bound.ip().is_unspecified() {
+            addresses = resolver::lookup_blocking(&self.address.host, bound.port()).map_err(|it| it.to_string())?;
+            addresses.sort();
+        }
+        // A certificate has the name. Otherwise an address is better, because the admin port may not know that name.
+        let name = self.credentials.tls.is_some().then(|| self.address.host.clone());
+        let mut problem = None;
+        for host in name.into_iter().chain(addresses.iter().map(|address| address.ip().to_string())) {
+            let admin = self.at(HostPort { host, port: bound.port() });
+            // With mapped ports, or on our own loopback, this can be a stranger. It must get no password and no command.
+            match admin.get("/admp") {
+                Ok(own) if own == told => return admin.ask_admin_port().map(|health| (admin.address, health)),
+                other => problem = problem.or_else(|| other.err()),
+            }
+        }
+        let problem = problem.as_deref().unwrap_or("another server answers there, or it needs TLS");
+        Err(format!("cannot reach its admin port {bound} from here: {problem}"))
+    }
+
+    /// Another port, with the same credentials.
+    pub(super) fn at(&self, address: HostPort) -> Self {
+        Self { address, credentials: self.credentials.clone(), timeout: self.timeout }
+    }
+
+    pub(super) fn ask_admin_port(&self) -> Result<Health, String> {
         if let Ok(health) = serde_json::from_value(self.get("/health/ready")?) {
             return Ok(health);
         }

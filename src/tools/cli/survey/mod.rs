@@ -14,6 +14,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use clap::Args;
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::ServingState;
@@ -23,7 +24,39 @@ use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::rt::resolver;
 
 use self::ask::{Server, TIMED_OUT};
-use crate::command::connect::Credentials;
+use crate::command::connect::{ConnectArgs, Credentials, ServerArgs};
+use crate::command::units::parse_timeout;
+
+/// The options of the commands that ask all members.
+#[derive(Args, Clone, Debug)]
+pub(super) struct SurveyArgs {
+    #[command(flatten)]
+    pub(super) servers: ServerArgs,
+
+    /// How long to wait for a response.
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = parse_timeout)]
+    pub(super) timeout: Duration,
+
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+}
+
+impl SurveyArgs {
+    /// Asks the named servers, through their admin ports if possible. The error means that the options are invalid.
+    pub(super) fn ask(&self) -> Result<Survey, String> {
+        let hosts = parse_hosts(&[self.servers.connect_string()])?;
+        let mut survey = Survey::of(&hosts, self.connect.credentials()?, self.timeout);
+        if self.servers.named().is_none() && survey.answers[0].report.is_err() {
+            // The server on this machine may still be loading its data, or have only a TLS port for clients.
+            let local = Survey::of(&parse_hosts(&["127.0.0.1:8080"])?, survey.credentials.clone(), self.timeout);
+            if local.answers[0].report.is_ok() {
+                return Ok(local);
+            }
+        }
+        survey.find_admin_ports(0);
+        Ok(survey)
+    }
+}
 
 /// What one address reported.
 #[derive(Clone, Debug)]
@@ -34,6 +67,8 @@ pub(super) struct Answer {
     pub(super) is_named: bool,
     /// The kind of port and the server's health.
     pub(super) report: Result<(Port, Health), Miss>,
+    /// For a client port: the admin port that has given the report in its place, or why none has.
+    admin: Option<Result<HostPort, String>>,
 }
 
 /// Why an address gave no report.
@@ -62,7 +97,7 @@ impl Answer {
 }
 
 /// Parses lists of addresses, and drops repeated ones.
-pub(super) fn parse_hosts(lists: &[impl AsRef<str>]) -> Result<Vec<HostPort>, String> {
+fn parse_hosts(lists: &[impl AsRef<str>]) -> Result<Vec<HostPort>, String> {
     let mut hosts = Vec::new();
     for list in lists.iter().map(AsRef::as_ref) {
         if list.contains("://") {
@@ -93,15 +128,36 @@ impl Survey {
         let reports = survey.in_parallel(addresses.iter().map(|address| (address, Server::ask)));
         for (address, report) in addresses.iter().cloned().zip(reports) {
             let id = report.as_ref().ok().and_then(|(_, health)| health.id);
-            survey.answers.push(Answer { address, id, is_named: true, report: report.map_err(Miss::Unreachable) });
+            survey.answers.push(Answer {
+                address,
+                id,
+                is_named: true,
+                report: report.map_err(Miss::Unreachable),
+                admin: None,
+            });
         }
         survey
+    }
+
+    /// Replaces the reports of client ports, from this answer on, with those of their admin ports, which tell more.
+    fn find_admin_ports(&mut self, first: usize) {
+        let is_brief = |answer: &Answer| matches!(answer.report, Ok((Port::Client, _)));
+        let brief = self.answers[first..].iter().filter(|own| is_brief(own));
+        let results = self.in_parallel(brief.map(|own| (&own.address, Server::find_admin_port)));
+        for (answer, result) in self.answers[first..].iter_mut().filter(|own| is_brief(own)).zip(results) {
+            answer.admin = Some(result.clone().map(|(port, _)| port));
+            let Ok((_, health)) = result else { continue };
+            match answer.id.filter(|_| !answer.is_named) {
+                Some(id) => answer.report = checked(Ok((Port::Admin, health)), id),
+                None => (answer.id, answer.report) = (health.id, Ok((Port::Admin, health))),
+            }
+        }
     }
 
     /// Finds and asks the members that have not answered.
     pub(super) fn complete(&mut self) {
         let Some((membership, mut ports)) = self.identify() else { return };
-        let mut jobs = Vec::new();
+        let (known, mut jobs) = (self.answers.len(), Vec::new());
         for member in
             membership.members.values().filter(|own| self.answers.iter().all(|other| other.id != Some(own.id)))
         {
@@ -124,6 +180,7 @@ impl Survey {
                     id: Some(member.id),
                     is_named: false,
                     report: checked(report, member.id),
+                    admin: None,
                 }
             });
             // If the only missing member has no known port, a named address that is out of service is taken for its own.
@@ -140,9 +197,10 @@ impl Survey {
                 let address = member.addresses.first().map(|own| own.quorum.clone());
                 let address = address.unwrap_or(HostPort { host: String::new(), port: 0 });
                 let report = Err(Miss::Unknown("its client port and its admin port are unknown".to_owned()));
-                self.answers.push(Answer { address, id: Some(member.id), is_named: false, report });
+                self.answers.push(Answer { address, id: Some(member.id), is_named: false, report, admin: None });
             }
         }
+        self.find_admin_ports(known);
         self.weigh(&membership);
         self.adopt(membership);
     }
@@ -178,9 +236,16 @@ impl Survey {
     /// Gives the answers their ids. Returns the configuration, and the ports at which each member may be asked.
     fn identify(&mut self) -> Option<(Membership, BTreeMap<ServerId, Vec<HostPort>>)> {
         let jobs = self.answers.iter().map(|answer| {
-            let report = answer.report.clone().ok();
+            let (report, admin) = (answer.report.clone().ok(), answer.admin.clone());
             (&answer.address, move |server: &Server| {
-                report.and_then(|own| server.ensemble(own)).ok_or_else(String::new)
+                let report = report.ok_or_else(String::new)?;
+                let view = match admin {
+                    Some(Ok(port)) => {
+                        server.at(port).ensemble(report.clone()).or_else(|| server.ensemble((Port::Client, report.1)))
+                    }
+                    _ => server.ensemble(report),
+                };
+                view.ok_or_else(String::new)
             })
         });
         let mut views = Vec::new();
@@ -217,10 +282,13 @@ impl Survey {
 
     /// The answers as a verdict needs them.
     pub(super) fn servers(&self) -> Vec<verdict::Server> {
-        let server = |Answer { address, id, report, .. }: &Answer| verdict::Server {
+        let server = |Answer { address, id, report, admin, .. }: &Answer| verdict::Server {
             name: address.to_string(),
             finding: match report.clone() {
-                Ok((port, health)) => Finding::Reported(port, health.into()),
+                // The verdict needs the kind of the listed port, to see that two addresses can be one server.
+                Ok((port, health)) => {
+                    Finding::Reported(if admin.is_some() { Port::Client } else { port }, health.into())
+                }
                 Err(Miss::Unreachable(_)) => Finding::Unreachable,
                 Err(Miss::Unknown(_)) => Finding::Unknown,
             },

@@ -1,4 +1,4 @@
-//! Decides who may run the commands `snapshot`, `restore`, `shed_connections` and `limit`.
+//! Decides who may run the commands `snapshot`, `restore`, `shed_connections`, `limit` and `transfer`.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use crate::http::access::{self, LoginError, Password};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
 use crate::http::options::Access;
-use crate::http::origin::{has_known_host, is_page};
+use crate::http::origin::has_known_host;
 use crate::http::tree_access;
 
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
@@ -32,12 +32,12 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
 ) -> reply::Result<AdminRecorder> {
     let commands = &context.options.commands;
+    let is_control = matches!(command, Command::ShedConnections | Command::Limit | Command::Transfer);
     let access = match command {
         Command::Restore => commands.restore,
-        Command::ShedConnections | Command::Limit => commands.control,
+        _ if is_control => commands.control,
         _ => commands.snapshot,
     };
-    let is_control = matches!(command, Command::ShedConnections | Command::Limit);
     if is_control && access == Access::Nobody {
         return Err(Refusal::Other(
             StatusCode::FORBIDDEN,
@@ -45,11 +45,7 @@ pub(super) async fn authorize(
         ));
     }
     let options = context.options.clients.auth.clone();
-    let identities = if command == Command::Limit && is_page(headers) {
-        tree_access::authorize_reader(context, peer, headers, Vec::new()).map_err(Refusal::from)
-    } else {
-        identities(context, headers, peer).await
-    };
+    let identities = identities(context, headers, peer).await;
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
         AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);

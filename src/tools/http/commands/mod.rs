@@ -7,6 +7,7 @@
 //! | `snapshot`, `restore` | send and replace the whole tree |
 //! | `shed` | closes client connections |
 //! | `top`, `limit` | find the client that causes the load, and slow it down |
+//! | `transfer` | moves the leadership |
 //! | `reply` | the HTTP responses |
 
 mod access;
@@ -17,6 +18,7 @@ mod restore;
 mod shed;
 mod snapshot;
 mod top;
+mod transfer;
 
 use std::sync::Arc;
 
@@ -36,7 +38,8 @@ const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
 /// `base`.
 pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
     // The console and the command line must find these whatever `admin.commandURL` says.
-    let base = if matches!(path, "/commands/top" | "/commands/limit") { "/commands" } else { base };
+    let base =
+        if matches!(path, "/commands/top" | "/commands/limit" | "/commands/transfer") { "/commands" } else { base };
     let rest = path.strip_prefix(base)?;
     rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
 }
@@ -72,11 +75,13 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
             Refusal::NotServing if has_credentials => Refusal::CannotTransfer,
             refusal => refusal,
         };
-        transfer(context, peer, command, request).await.map_err(adjust)
+        copy_tree(context, peer, command, request).await.map_err(adjust)
     } else if command == Command::ShedConnections {
         shed::run(context, peer, request).await
     } else if command == Command::Limit {
         limit::run(context, peer, request).await
+    } else if command == Command::Transfer {
+        transfer::run(context, peer, request).await
     } else if request.method() == Method::POST {
         Ok(method_not_allowed("GET, HEAD"))
     } else if command == Command::Top {
@@ -90,7 +95,7 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
 }
 
 /// Runs `snapshot` or `restore`.
-async fn transfer(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
+async fn copy_tree(context: &Arc<Context>, peer: &Peer, command: Command, request: Request) -> reply::Result {
     let audit = access::authorize(context, peer, command, request.headers()).await?;
     match (command, request.method() == Method::POST) {
         (Command::Restore, true) => restore::run(context, peer, request, audit).await,

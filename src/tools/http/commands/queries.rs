@@ -83,7 +83,8 @@ fn body(context: &Context, command: Command, inspection: Inspection) -> String {
         | Command::SetTraceMask
         | Command::ShedConnections
         | Command::Snapshot
-        | Command::Top => {
+        | Command::Top
+        | Command::Transfer => {
             panic!("{command:?} has its own handler")
         }
     })

@@ -32,7 +32,7 @@ const DAY_MS: i64 = 86_400_000;
 /// Options of `backup history`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Each line joins the changes of one kind that one session has made without a pause of 10 s. It ends with the option that
+Each line joins the changes of one kind that one session has made without a pause of 10 s. It ends with the option that \
 selects the state before them.
 
 Examples:

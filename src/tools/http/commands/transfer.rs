@@ -1,0 +1,44 @@
+//! The admin command `transfer`, with which this member yields the leadership or asks for it. The response says only that
+//! the transfer has begun.
+
+use hyper::{Method, StatusCode};
+use serde::Deserialize;
+use zoo_runtime::admin::FourLetterCommand;
+use zoo_runtime::admin::command::Command;
+use zoo_runtime::fields;
+
+use super::access;
+use super::reply::{self, Refusal};
+use crate::http::context::Context;
+use crate::http::exchange::{Peer, Request, method_not_allowed, read_body};
+
+const BODY_BYTES_MAX: usize = 4096;
+
+/// The body of the request.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Transfer {
+    /// Whether this member is to lead afterwards.
+    lead: bool,
+}
+
+pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> reply::Result {
+    let audit = access::authorize(context, peer, Command::Transfer, request.headers()).await?;
+    if request.method() != Method::POST {
+        return Ok(method_not_allowed("POST"));
+    }
+    let Transfer { lead } = match read_body(request.into_body(), BODY_BYTES_MAX).await {
+        Ok(body) => {
+            serde_json::from_slice(&body).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?
+        }
+        Err(response) => return Ok(response),
+    };
+    audit.invoked();
+    let command = if lead { FourLetterCommand::Rqld } else { FourLetterCommand::Ydld };
+    let refused = context.inspect(command, |inspection| inspection.status.transfer_refused).await;
+    audit.finished(matches!(refused, Ok(None)));
+    match refused? {
+        Some(why) => Err(Refusal::Other(StatusCode::CONFLICT, why.to_string())),
+        None => Ok(reply::ok(Command::Transfer.success(fields!["lead" => lead]))),
+    }
+}
