@@ -30,6 +30,11 @@
 //! // Apply several writes atomically.
 //! client.multi(&[Op::create("/config/a", b""), Op::set("/config", b"three", None)])?;
 //! assert_eq!(client.children("/config")?, ["a"]);
+//!
+//! // Work under a lock, which ends when it is dropped.
+//! let lock = client.lock("/locks/report")?;
+//! client.create_all("/reports/2027/01")?;
+//! drop(lock);
 //! # Ok(())
 //! # }
 //! ```
@@ -61,7 +66,7 @@
 //! A background thread sends pings, and moves the session to another server when the connection ends.
 //!
 //! - Requests in flight then fail with [`ErrorCode::CONNECTION_LOSS`]. They may or may not have been applied, so the
-//!   client never repeats them.
+//!   client repeats them only in [`Client::retry`] and for locks.
 //! - Requests made while disconnected wait until the client has reconnected or has tried every server. They fail with
 //!   [`ErrorKind::Unreachable`] if no server can be reached.
 //! - After a reconnect, the client resends its identities and watches before anything else.
@@ -75,8 +80,8 @@
 #[doc(inline)]
 pub use zoo_runtime::client::{
     Acl, AclList, AddWatchMode, Builder, Client, ConnectString, ConnectionState, CreateMode, Error, ErrorCode,
-    ErrorKind, Event, EventType, HostPort, Id, MultiOutcome, Op, PendingMulti, Perms, ReadOp, Reconfig, Stat, Watch,
-    WatchEvent, WatcherType, four_letter_command,
+    ErrorKind, Event, EventType, HostPort, Id, Lock, MultiOutcome, Op, PendingMulti, Perms, ReadOp, Reconfig, Stat,
+    Watch, WatchEvent, WatcherType, four_letter_command,
 };
 #[doc(inline)]
 pub use zoo_runtime::tls::Connector;

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fmt::Debug;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use zoo_server::client::{self, AclList, CreateMode, ErrorCode, EventType, Op, Reconfig, TlsBuilder, WatcherType};
 use zoo_server::{Client, ZookeeperServer};
@@ -72,6 +72,56 @@ fn tls_errors_name_the_file_and_passwords_are_not_printed() {
     let error = tls.clone().ca_file(store("none.pem")).build().expect_err("no such file").to_string();
     assert!(error.starts_with("ssl.trustStore.location: ") && error.contains("none.pem"), "{error}");
     assert!(!format!("{:?}", tls.property("ssl.keyStore.password", "secret")).contains("secret"));
+}
+
+#[test]
+fn missing_ancestors_are_created() -> TestResult {
+    let server = ZookeeperServer::builder().start()?;
+    let client = server.client()?;
+    client.create("/a", "kept")?;
+    for path in ["/a/b/c", "/a/b/c", "/"] {
+        client.create_all(path)?;
+    }
+    assert!(client.create_all("/a/x/../y").is_err());
+    assert_eq!(client.descendants("/a")?, ["/a/b", "/a/b/c"]);
+    assert_eq!(client.get("/a")?.0, b"kept");
+    Ok(())
+}
+
+#[test]
+fn a_lock_has_one_holder_at_a_time() -> TestResult {
+    let server = ZookeeperServer::builder().start()?;
+    let (one, other) = (server.client()?, server.client()?);
+    let first = one.lock("/locks/a")?;
+    assert!(other.lock_while("/locks/a", || false)?.is_none());
+    assert_eq!(other.ephemerals("/")?, [""; 0]);
+
+    // The first holder leaves while the second one waits.
+    let (token, mut first, start) = (first.token(), Some(first), Instant::now());
+    let second =
+        other.lock_while("/locks/a", || first.take().is_some() || start.elapsed() < PATIENCE)?.expect("its turn");
+    assert!(first.is_none() && second.token() > token);
+    second.confirm()?;
+    one.delete(&second.paths()[1], None)?;
+    assert!(second.confirm().is_err());
+    drop(second);
+    assert_eq!(other.ephemerals("/")?, [""; 0]);
+    Ok(())
+}
+
+#[test]
+fn a_lock_that_cannot_work_is_an_error() -> TestResult {
+    let server = ZookeeperServer::builder().start()?;
+    let client = server.client()?;
+    let (counting, last) = ("/used/zoo-server-extract", i32::MAX.to_string());
+    client.multi(&[Op::create("/used", ""), Op::create(counting, &last), Op::delete(counting, None)])?;
+    client.create_with("/closed", "", CreateMode::Persistent, &AclList::READ_ONLY)?;
+    for path in ["relative", "/closed", "/used"] {
+        assert!(client.lock(path).is_err(), "{path}");
+    }
+    assert_eq!(client.ephemerals("/")?, [""; 0]);
+    assert!(Client::connect(&format!("{}/none", server.connect_string()))?.lock("/a").is_err());
+    Ok(())
 }
 
 #[test]

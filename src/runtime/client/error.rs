@@ -47,6 +47,11 @@ impl Error {
             _ => None,
         }
     }
+
+    /// Whether the connection was lost, or no server could be reached. The session may still be alive.
+    pub fn is_connection_loss(&self) -> bool {
+        self.code() == Some(ErrorCode::CONNECTION_LOSS)
+    }
 }
 
 impl fmt::Display for Error {
