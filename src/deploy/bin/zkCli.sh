@@ -11,5 +11,5 @@ if [[ -z $ZOO_AUTH && $CLIENT_JVMFLAGS != *auth.login.config* && " $* " != *" --
     CLIENT_JVMFLAGS+=" -Djava.security.auth.login.config=$jaas"
 fi
 
-# Scripts for zkCli rely on it to continue after a failure, such as a znode that exists.
-exec zoo-server shell --keep-going "$@"
+# Scripts for zkCli rely on its output, and on it to continue after a failure, such as a znode that exists.
+exec zoo-server shell --zkcli "$@"

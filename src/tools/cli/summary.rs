@@ -58,7 +58,7 @@ pub(super) fn banner(
          listens on  {listens}\n  \
          data in     {}{cached}\n  \
          cores       {}\n  \
-         {audit}{urls}reach it    zoo-server shell {tls}-server {reach}\n",
+         {audit}{urls}reach it    zoo-server shell {tls}--server {reach}\n",
         folders(config),
         cores(config)
     )
@@ -183,7 +183,7 @@ mod tests {
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
         assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
-        assert!(text.ends_with("reach it    zoo-server shell -server 127.0.0.1:2181\n"), "{text}");
+        assert!(text.ends_with("reach it    zoo-server shell --server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
         let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false, &[]);
         assert!(
@@ -191,7 +191,7 @@ mod tests {
             "{text}"
         );
         let text = banner(&config, secure, Some(secure), true, &[]);
-        assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem -server 10.0.0.1:6\n"), "{text}");
+        assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem --server 10.0.0.1:6\n"), "{text}");
     }
 
     #[test]

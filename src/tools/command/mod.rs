@@ -6,6 +6,7 @@ pub(crate) mod copy;
 pub(crate) mod log_args;
 mod log_limit;
 pub(crate) mod logging;
+pub(crate) mod parallel;
 pub(crate) mod progress;
 pub(crate) mod restart;
 pub(crate) mod setting;

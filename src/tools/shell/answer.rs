@@ -45,9 +45,13 @@ impl Answer {
     }
 
     /// Adds a line that need not be UTF-8.
-    pub(super) fn bytes(mut self, line: &[u8]) -> Self {
-        self.text.extend_from_slice(line);
-        self.text.push(b'\n');
+    pub(super) fn bytes(self, line: &[u8]) -> Self {
+        self.raw(line).raw(b"\n")
+    }
+
+    /// Adds bytes without a line ending.
+    pub(super) fn raw(mut self, bytes: &[u8]) -> Self {
+        self.text.extend_from_slice(bytes);
         self
     }
 

@@ -4,6 +4,7 @@
 //! message in those cases.
 
 use std::num::NonZeroUsize;
+use std::ops::RangeInclusive;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
@@ -16,15 +17,18 @@ use super::context::Context;
 use super::failure::{Failure, keeper_message};
 use super::options::{OptionSpec, Parsed, flag, unexpected, value};
 use super::screen::Form;
-use super::walk::{create_parents, depth_first, get_data, is_lost, list_children};
+use super::walk::{depth_first, get_data, list_children};
 use super::{ensemble, help, lock, print, quota, search, subtree, watch};
+use crate::command::copy::parent;
+use crate::command::units::{count_in, parse_duration};
 
 pub(super) struct Command {
     pub(super) name: &'static str,
     /// The arguments, as in zkCli's usage text.
     pub(super) syntax: &'static str,
     options: &'static [OptionSpec],
-    words_min: usize,
+    /// The number of positional arguments.
+    words: RangeInclusive<usize>,
     run: fn(&Context<'_>, &Parsed) -> Result<Answer, Failure>,
 }
 
@@ -37,151 +41,176 @@ impl Command {
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
         let parsed = Parsed::parse(self.options, line)?;
         // A file takes the place of the data.
-        if parsed.words.len() < self.words_min - usize::from(self.name == "set" && parsed.has("f")) {
+        let is_data_given = parsed.has("f") && !parsed.words.is_empty();
+        if parsed.words.len() + usize::from(is_data_given) < *self.words.start() {
             return Err(self.usage().into());
+        }
+        if !context.invocation.zkcli {
+            self.check_all_is_used(&parsed, self.words.end() - usize::from(is_data_given))?;
         }
         (self.run)(context, &parsed)
     }
+
+    /// Rejects the arguments and options that zkCli ignores.
+    fn check_all_is_used(&self, parsed: &Parsed, words_max: usize) -> Result<(), String> {
+        if let Some(word) = parsed.words.get(words_max) {
+            return Err(unexpected(if self.name == "addauth" { "a word after the credentials" } else { word }));
+        }
+        for (_, options) in EXCLUSIVE.iter().filter(|(name, _)| *name == self.name) {
+            if let [one, other, ..] = options.iter().filter(|it| parsed.has(it)).collect::<Vec<_>>()[..] {
+                return Err(format!("-{one} cannot be combined with -{other}."));
+            }
+        }
+        parsed.repeated().map_or(Ok(()), |name| Err(format!("-{name} is given twice. Give it one value.")))
+    }
 }
+
+/// The options of which a command can obey only one.
+const EXCLUSIVE: &[(&str, &[&str])] = &[
+    ("get", &["b", "x", "raw"]),
+    ("get", &["s", "raw"]),
+    ("ls", &["R", "s"]),
+    ("removewatches", &["c", "d", "p", "r", "a"]),
+    ("setAcl", &["R", "s"]),
+];
 
 const ADD_WATCH_SYNTAX: &str = "[-m mode] path # optional mode is one of [PERSISTENT, PERSISTENT_RECURSIVE] - default is \
                                 PERSISTENT_RECURSIVE";
 
 /// The shell's commands, in the order in which the usage text lists them.
 pub(super) const COMMANDS: &[Command] = &[
-    Command { name: "addWatch", syntax: ADD_WATCH_SYNTAX, options: &[value("m")], words_min: 1, run: add_watch },
-    Command { name: "addauth", syntax: "scheme auth", options: &[], words_min: 1, run: add_auth },
-    Command { name: "close", syntax: "", options: &[], words_min: 0, run: close },
+    Command { name: "addWatch", syntax: ADD_WATCH_SYNTAX, options: &[value("m")], words: 1..=1, run: add_watch },
+    Command { name: "addauth", syntax: "scheme auth", options: &[], words: 1..=2, run: add_auth },
+    Command { name: "close", syntax: "", options: &[], words: 0..=0, run: close },
     Command {
         name: "config",
         syntax: "[-c] [-w] [-s]",
         options: &[flag("s"), flag("w"), flag("c")],
-        words_min: 0,
+        words: 0..=0,
         run: ensemble::config,
     },
     Command {
         name: "create",
         syntax: "[-s] [-e] [-c] [-i] [-p] [-t ttl] path [data|-f file] [acl]",
         options: &[flag("e"), flag("s"), flag("c"), flag("i"), flag("p"), value("t"), value("f")],
-        words_min: 1,
+        words: 1..=3,
         run: create,
     },
-    Command { name: "delete", syntax: "[-v version] path", options: &[value("v")], words_min: 1, run: delete },
+    Command { name: "delete", syntax: "[-v version] path", options: &[value("v")], words: 1..=2, run: delete },
     Command {
         name: "deleteall",
         syntax: "path [-b batch size]",
         options: &[value("b")],
-        words_min: 1,
+        words: 1..=1,
         run: delete_all,
     },
     Command {
         name: "delquota",
         syntax: "[-n|-b|-N|-B] path",
         options: &[flag("n"), flag("b"), flag("N"), flag("B")],
-        words_min: 1,
+        words: 1..=1,
         run: quota::delete,
     },
     Command {
         name: "difftree",
         syntax: "[--no-acl] subtree subtree",
         options: &[flag("no-acl")],
-        words_min: 2,
+        words: 2..=2,
         run: subtree::diff,
     },
-    Command { name: "du", syntax: "[-depth n] path", options: &[value("depth")], words_min: 1, run: search::du },
+    Command { name: "du", syntax: "[-depth n] path", options: &[value("depth")], words: 1..=1, run: search::du },
     Command {
         name: "find",
         syntax: "path [-name pattern] [-data text] [-type e|p] [-depth n]",
         options: &[value("name"), value("data"), value("type"), value("depth")],
-        words_min: 1,
+        words: 1..=1,
         run: search::find,
     },
     Command {
         name: "get",
-        syntax: "[-s] [-w] [-b] [-x] path",
-        options: &[flag("s"), flag("w"), flag("b"), flag("x")],
-        words_min: 1,
+        syntax: "[-s] [-w] [-b] [-x] [--raw] path",
+        options: &[flag("s"), flag("w"), flag("b"), flag("x"), flag("raw")],
+        words: 1..=1,
         run: get,
     },
-    Command { name: "getAcl", syntax: "[-s] path", options: &[flag("s")], words_min: 1, run: get_acl },
-    Command { name: "getAllChildrenNumber", syntax: "path", options: &[], words_min: 1, run: get_all_children_number },
-    Command { name: "getEphemerals", syntax: "path", options: &[], words_min: 0, run: get_ephemerals },
-    Command { name: "listquota", syntax: "path", options: &[], words_min: 1, run: quota::list },
+    Command { name: "getAcl", syntax: "[-s] path", options: &[flag("s")], words: 1..=1, run: get_acl },
+    Command { name: "getAllChildrenNumber", syntax: "path", options: &[], words: 1..=1, run: get_all_children_number },
+    Command { name: "getEphemerals", syntax: "path", options: &[], words: 0..=1, run: get_ephemerals },
+    Command { name: "listquota", syntax: "path", options: &[], words: 1..=1, run: quota::list },
     Command {
         name: "loadtree",
         syntax: "[--overwrite|--only-missing] [--no-acl] [--dry-run] file path",
         options: &[flag("overwrite"), flag("only-missing"), flag("no-acl"), flag("dry-run")],
-        words_min: 2,
+        words: 2..=2,
         run: subtree::load,
     },
     Command {
         name: "lock",
-        syntax: "[-wait seconds] path -- command [arguments]",
+        syntax: "[--wait time] path -- command [arguments]",
         options: &[value("wait")],
-        words_min: 2,
+        words: 2..=usize::MAX,
         run: lock::lock,
     },
     Command {
         name: "ls",
         syntax: "[-s] [-w] [-R] path",
         options: &[flag("s"), flag("w"), flag("R")],
-        words_min: 1,
+        words: 1..=1,
         run: ls,
     },
-    Command { name: "lsr", syntax: "path", options: &[], words_min: 1, run: lsr },
     Command {
         name: "reconfig",
         syntax: ensemble::RECONFIG_SYNTAX,
         options: &[flag("s"), value("v"), value("file"), value("members"), value("add"), value("remove")],
-        words_min: 0,
+        words: 0..=0,
         run: ensemble::reconfig,
     },
     Command {
         name: "removewatches",
         syntax: "path [-c|-d|-p|-r|-a] [-l]",
         options: &[flag("c"), flag("d"), flag("p"), flag("r"), flag("a"), flag("l")],
-        words_min: 1,
+        words: 1..=1,
         run: remove_watches,
     },
     Command {
         name: "savetree",
         syntax: "[--overwrite] [--no-acl] [--dry-run] path file",
         options: &[flag("overwrite"), flag("no-acl"), flag("dry-run")],
-        words_min: 2,
+        words: 2..=2,
         run: subtree::save,
     },
     Command {
         name: "set",
         syntax: "path data|-f file [-s] [-v version] [-b]",
         options: &[flag("s"), value("v"), flag("b"), value("f")],
-        words_min: 2,
+        words: 2..=3,
         run: set,
     },
     Command {
         name: "setAcl",
         syntax: "[-s] [-v version] [-R] path acl",
         options: &[flag("s"), value("v"), flag("R")],
-        words_min: 2,
+        words: 2..=2,
         run: set_acl,
     },
     Command {
         name: "setquota",
         syntax: "-n|-b|-N|-B val path",
         options: &[value("n"), value("b"), value("N"), value("B")],
-        words_min: 1,
+        words: 1..=1,
         run: quota::set,
     },
-    Command { name: "stat", syntax: "[-w] path", options: &[flag("w")], words_min: 1, run: stat },
-    Command { name: "sync", syntax: "path", options: &[], words_min: 1, run: sync },
-    Command { name: "version", syntax: "", options: &[], words_min: 0, run: version },
+    Command { name: "stat", syntax: "[-w] path", options: &[flag("w")], words: 1..=1, run: stat },
+    Command { name: "sync", syntax: "path", options: &[], words: 1..=1, run: sync },
+    Command { name: "version", syntax: "", options: &[], words: 0..=0, run: version },
     Command {
         name: "watch",
         syntax: "[-R] [-d] [-n count] path",
         options: &[flag("R"), flag("d"), value("n")],
-        words_min: 1,
+        words: 1..=1,
         run: watch::watch,
     },
-    Command { name: "whoami", syntax: "", options: &[], words_min: 0, run: who_am_i },
+    Command { name: "whoami", syntax: "", options: &[], words: 0..=0, run: who_am_i },
 ];
 
 /// The commands that need no server, each with its arguments as zkCli's help shows them.
@@ -194,6 +223,12 @@ const BUILT_IN: &[(&str, &str)] = &[
     ("quit", ""),
     ("redo", "cmdno"),
 ];
+
+/// The first argument for which a built-in command has no use.
+pub(super) fn ignored_by_built_in<'a>(name: &str, words: &'a [String]) -> Option<&'a String> {
+    let (_, syntax) = BUILT_IN.iter().find(|(own, _)| *own == name)?;
+    words.get(syntax.split_whitespace().count())
+}
 
 /// All commands with their syntax.
 pub(super) fn usage() -> String {
@@ -258,6 +293,8 @@ fn create_mode(parsed: &Parsed) -> Result<CreateMode, Failure> {
     }
     let ttl_ms = match parsed.value("t") {
         None => None,
+        // As in zkCli, a number without a unit counts milliseconds.
+        Some(text) if let Ok(ttl) = parse_duration(text) => Some(ttl.as_millis().try_into().unwrap_or(i64::MAX)),
         Some(text) => Some(text.parse::<i64>().map_err(|_| Failure::from("-t argument must be a long value"))?),
     };
     if ttl_ms.is_some() && ephemeral {
@@ -290,7 +327,7 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     };
     let created = match create() {
         Err(error) if parsed.has("p") && error.code() == Some(ErrorCode::NO_NODE) => {
-            create_parents(client, path, CreateMode::Persistent).and_then(|()| create())
+            client.create_all(parent(path).unwrap_or("/")).and_then(|()| create())
         }
         created => created,
     };
@@ -310,7 +347,7 @@ fn data_and_rest<'a>(context: &Context<'_>, parsed: &'a Parsed) -> Result<(Optio
 
 /// A server closes the connection if a request is too long.
 fn write_failure(error: Error, data: &[u8]) -> Failure {
-    let may_be_too_long = is_lost(&error) && data.len() > 1_000_000;
+    let may_be_too_long = error.is_connection_loss() && data.len() > 1_000_000;
     let mut failure = Failure::from(error);
     if may_be_too_long {
         failure.message +=
@@ -355,7 +392,10 @@ fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure>
         // As in zkCli, a missing znode is an error.
         None => client.get_nullable(path).and_then(|_| client.delete_recursive(path)),
         Some(text) => {
-            let len: i64 = text.parse().map_err(|_| Failure::from("-b argument must be an int value"))?;
+            let len: i64 = text
+                .parse()
+                .or_else(|_| count_in(1..=u32::MAX)(text).map(i64::from))
+                .map_err(|_| Failure::from("-b argument must be an int value"))?;
             let len = usize::try_from(len).ok().and_then(NonZeroUsize::new);
             client.delete_in_batches(path, len.unwrap_or(NonZeroUsize::MIN))
         }
@@ -385,7 +425,9 @@ fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let (data, stat) = get_data(context.client, path, watch)?;
     let bytes = data.as_deref().unwrap_or(b"null");
     let answer = Answer::of(path).data(data.as_deref());
-    let answer = if parsed.has("x") {
+    let answer = if parsed.has("raw") {
+        answer.raw(data.as_deref().unwrap_or_default())
+    } else if parsed.has("x") {
         answer.line(print::hex_dump(bytes))
     } else if parsed.has("b") {
         answer.line(BASE64.encode(bytes))
@@ -437,14 +479,6 @@ fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Fa
         Ok(())
     })?;
     Ok(Answer::of(root).field("paths", paths))
-}
-
-/// Lists the descendants that the client may read, with one request if the server can.
-fn lsr(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let root = &parsed.words[0];
-    let mut paths = context.client.descendants(root)?;
-    paths.sort();
-    Ok(paths.iter().fold(Answer::of(root), Answer::line).field("paths", paths))
 }
 
 fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {

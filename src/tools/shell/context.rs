@@ -5,14 +5,14 @@ use std::io::{self, Read};
 
 use zoo_runtime::client::Client;
 
-use super::args::Invocation;
+use super::args::ShellArgs;
 use super::failure::Failure;
 use super::screen::Screen;
 
 pub(super) struct Context<'a> {
     pub(super) client: &'a Client,
     pub(super) screen: &'a Screen,
-    pub(super) invocation: &'a Invocation,
+    pub(super) invocation: &'a ShellArgs,
 }
 
 impl Context<'_> {

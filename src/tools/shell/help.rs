@@ -12,7 +12,7 @@ const TEXTS: &[(&str, &str)] = &[
   -s       append a sequence number to the name
   -e       ephemeral: it ends with this session
   -c       a container: it is deleted after its last child
-  -t MS    it is deleted when it has had no change and no child for this time
+  -t TIME  it is deleted when it has had no change and no child for this time, such as 5m; a plain number is milliseconds
   -i       an existing znode is no error, and stays as it is
   -p       create the missing parents, which are empty and open to everyone
   -f FILE  take the data from this file in place of the argument; - is standard input",
@@ -23,7 +23,7 @@ const TEXTS: &[(&str, &str)] = &[
     (
         "difftree",
         "Compares the data and the ACLs of two subtrees, without their ephemeral znodes and sequence counters. Null data equals
-empty data. Each subtree is one of:
+empty data, and ACLs that a file does not record are not compared. Each subtree is one of:
   /PATH               on the servers of this session
   HOST:PORT,.../PATH  on other servers, with the shell's options for TLS and login
   file:NAME           a file from savetree; file:- is standard input
@@ -45,7 +45,15 @@ The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
   -type e|p      the znode is ephemeral, or persistent
   -depth N       it is at most this many levels below the path",
     ),
-    ("get", "Prints the data of a znode.\n  -s  with the stat\n  -w  set a watch\n  -b  as base64\n  -x  as a hex dump"),
+    (
+        "get",
+        "Prints the data of a znode.
+  -s     with the stat
+  -w     set a watch
+  -b     as base64
+  -x     as a hex dump
+  --raw  only its bytes, without a newline; nothing for null",
+    ),
     ("getAcl", "Prints the ACL of a znode.\n  -s  with the stat"),
     ("getAllChildrenNumber", "Counts the descendants of a znode."),
     ("getEphemerals", "Lists the ephemeral znodes of this session whose paths begin with this text."),
@@ -63,15 +71,15 @@ It writes nothing if the file has an error, or if a znode exists with other data
     ),
     (
         "lock",
-        "Waits for the lock at this path, runs the command, and exits with its code. Curator's InterProcessMutex is compatible.
+        "Waits for the lock at this path, runs the command, and exits with its code. It waits for every earlier sequential
+child, and Curator's InterProcessMutex and kazoo's Lock wait for it.
 If no leader confirms the lock for half of the session timeout, the command and its children get SIGTERM, and at two
 thirds SIGKILL. They are also killed when the lock is gone, or the shell is killed.
 The command's variable ZOO_LOCK_TOKEN has a number that grows with each holder.
 The exit code is 125 if the lock has failed or may be lost, and 126 or 127 if the command cannot be run.
-  -wait SECONDS  give up after this time, with the exit code 124",
+  --wait TIME  give up after this time, such as 30s, with the exit code 124",
     ),
     ("ls", "Lists the children of a znode.\n  -s  with the stat\n  -w  set a watch\n  -R  list the whole subtree"),
-    ("lsr", "Lists the readable descendants of a znode, with one request if the server can."),
     ("printwatches", "Shows or hides the events of watches."),
     ("quit", "Closes the session, and ends the shell."),
     (

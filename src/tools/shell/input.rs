@@ -52,6 +52,11 @@ impl Inbox {
         self.sender.clone()
     }
 
+    /// Returns a signal that has arrived, and drops the inputs before it.
+    pub(super) fn take_signal(&self) -> Option<Signal> {
+        self.receiver.try_iter().find_map(|input| if let Input::Signal(signal) = input { Some(signal) } else { None })
+    }
+
     /// Waits for the next input. Returns `None` once the deadline has passed.
     pub(super) fn next(&self, deadline: Option<Instant>) -> Option<Input> {
         match deadline {

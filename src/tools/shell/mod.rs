@@ -9,6 +9,8 @@
 //! - Times are in UTC.
 //! - A script stops at its first failure, unless `--keep-going` is given. It may have comments.
 //! - There are further commands and options, and `help` explains them.
+//!
+//! Only as `zkCli.sh` does the shell print greetings and `WATCHER::`, and ignore the other extra arguments.
 
 mod answer;
 mod args;
@@ -29,6 +31,7 @@ mod search;
 mod subtree;
 mod walk;
 mod watch;
+mod zkcli;
 
 #[cfg(test)]
 mod tests;
@@ -46,10 +49,10 @@ use rustyline::{Cmd, CompletionType, Config, Editor, KeyEvent, Modifiers};
 use serde_json::json;
 
 pub use args::ShellArgs;
+pub use zkcli::parse_with_zkcli;
 
 use answer::{Answer, failure_json};
-use args::Invocation;
-use commands::{COMMANDS, failure_code, help_for, usage, usage_lines};
+use commands::{COMMANDS, failure_code, help_for, ignored_by_built_in, usage, usage_lines};
 use complete::Completer;
 use context::Context;
 use failure::Failure;
@@ -68,16 +71,10 @@ const EXIT_UNKNOWN: u8 = 127;
 
 /// Runs the shell and returns its exit code.
 pub fn run(args: &ShellArgs) -> ExitCode {
-    let invocation = match Invocation::parse(&args.words) {
-        Ok(invocation) => invocation,
-        Err(message) => {
-            Screen::standard(Form::Text, false).print_error(message);
-            return ExitCode::FAILURE;
-        }
-    };
+    let invocation = args.clone().take_json_option();
     let form = if invocation.json { Form::Json } else { Form::Text };
-    let screen = Arc::new(Screen::standard(form, !invocation.quiet));
-    screen.notice(format!("Connecting to {}", invocation.server));
+    let screen = Arc::new(Screen::standard(form, !invocation.quiet, invocation.zkcli));
+    screen.greet(format!("Connecting to {}", invocation.server()));
     let command = invocation.command.clone();
     let mut shell = match Shell::start(invocation, Arc::clone(&screen)) {
         Ok(shell) => shell,
@@ -93,7 +90,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         shell.client.close();
         return input::finish(shell.last);
     }
-    screen.notice("Welcome to ZooKeeper!");
+    screen.greet("Welcome to ZooKeeper!");
     let is_terminal = io::stdin().is_terminal() && io::stdout().is_terminal();
     let ended = if is_terminal { shell.edit_lines() } else { shell.read_lines() };
     if let Err(error) = ended {
@@ -115,7 +112,7 @@ fn show_failure(screen: &Screen, command: &str, failure: &Failure) -> u8 {
 
 /// A shell with its connection.
 struct Shell {
-    invocation: Invocation,
+    invocation: ShellArgs,
     screen: Arc<Screen>,
     client: Arc<Client>,
     /// The command lines entered so far. The index of a line is its number in the history.
@@ -126,7 +123,7 @@ struct Shell {
 }
 
 impl Shell {
-    fn start(invocation: Invocation, screen: Arc<Screen>) -> Result<Self, Failure> {
+    fn start(invocation: ShellArgs, screen: Arc<Screen>) -> Result<Self, Failure> {
         let client = Arc::new(connect(&invocation, &screen)?);
         Ok(Self { invocation, screen, client, history: Vec::new(), last: 0, is_over: false })
     }
@@ -148,7 +145,7 @@ impl Shell {
         }
         while !self.is_over {
             let state = print::connection_state(self.client.state());
-            let prompt = format!("[zk: {}({state}) {}] ", self.invocation.server, self.history.len());
+            let prompt = format!("[zk: {}({state}) {}] ", self.invocation.server(), self.history.len());
             self.screen.edit_begins(&prompt);
             let typed = editor.readline(&prompt);
             self.screen.edit_ends();
@@ -176,7 +173,7 @@ impl Shell {
 
     /// Reads and runs commands from a file or pipe.
     fn read_lines(&mut self) -> Result<(), ReadlineError> {
-        let stops_at_failure = !self.invocation.keep_going && !io::stdin().is_terminal();
+        let stops_at_failure = !self.invocation.keep_going && !self.invocation.zkcli && !io::stdin().is_terminal();
         for (line, number) in io::stdin().lock().lines().zip(1..) {
             self.take_line(&line?);
             if stops_at_failure && self.last != 0 {
@@ -222,6 +219,14 @@ impl Shell {
         let Some((name, rest)) = words.split_first() else { return Err("No command entered".into()) };
         match name.as_str() {
             _ if matches!(rest, [word] if word == "--help" || word == "-h") => self.help(name),
+            _ if !self.invocation.zkcli
+                && let Some(word) = ignored_by_built_in(name, rest) =>
+            {
+                Err(options::unexpected(word).into())
+            }
+            "printwatches" if !self.invocation.zkcli && matches!(rest, [word] if word != "on" && word != "off") => {
+                Err("printwatches on|off".into())
+            }
             "help" if let [command] = rest => self.help(command),
             "quit" | "exit" => {
                 self.is_over = true;
@@ -277,8 +282,8 @@ impl Shell {
     }
 
     fn reconnect(&mut self, server: Option<&String>) -> Result<Answer, Failure> {
-        let invocation =
-            Invocation { server: server.unwrap_or(&self.invocation.server).clone(), ..self.invocation.clone() };
+        let mut invocation = self.invocation.clone();
+        invocation.servers.server = server.cloned().or(invocation.servers.server);
         self.client.close();
         self.client = Arc::new(connect(&invocation, &self.screen)?);
         self.invocation = invocation;
@@ -303,9 +308,9 @@ impl Shell {
 }
 
 /// Starts a client. If `invocation.wait_for_connection` is set, waits until the client is connected.
-fn connect(invocation: &Invocation, screen: &Arc<Screen>) -> Result<Client, Failure> {
+fn connect(invocation: &ShellArgs, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
-    let builder = invocation.client(&invocation.server)?.listener(move |event| {
+    let builder = invocation.client(&invocation.server())?.listener(move |event| {
         if !input::deliver(Input::Event(event.clone())) {
             listener.show_event(event);
         }

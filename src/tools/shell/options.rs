@@ -103,6 +103,22 @@ impl Parsed {
         self.options.iter().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
     }
 
+    /// An option with a value that is given more than once. Only its first value would count.
+    pub(super) fn repeated(&self) -> Option<&str> {
+        self.options.iter().find(|(name, value)| self.value(name) != Some(value)).map(|(name, _)| *name)
+    }
+
+    /// Parses an option's value with one of the parsers that all commands share.
+    pub(super) fn read<T, E: std::fmt::Display>(
+        &self,
+        name: &str,
+        parse: impl Fn(&str) -> Result<T, E>,
+    ) -> Result<Option<T>, String> {
+        self.value(name)
+            .map(|text| parse(text).map_err(|advice| format!("-{name} {text} is invalid: {advice}")))
+            .transpose()
+    }
+
     pub(super) fn number<T: std::str::FromStr>(&self, name: &str) -> Result<Option<T>, String> {
         self.value(name)
             .map(|text| text.parse().map_err(|_| format!("-{name} must be followed by a number, not by {text:?}")))

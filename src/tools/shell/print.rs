@@ -118,8 +118,12 @@ pub(super) fn event_json(event: &WatchEvent) -> Value {
     json!({ "event": event_type(event.kind), "path": event.path, "zxid": zxid })
 }
 
+pub(super) fn event_line(event: &WatchEvent) -> String {
+    format!("{} {}", event_type(event.kind), event.path)
+}
+
 /// The name of `kind` in Apache's `EventType` enum. Our variants have the same names.
-pub(super) fn event_type(kind: EventType) -> String {
+fn event_type(kind: EventType) -> String {
     format!("{kind:?}")
 }
 

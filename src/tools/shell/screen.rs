@@ -53,21 +53,29 @@ pub(super) struct Screen {
     err: Mutex<Box<dyn Write + Send>>,
     form: Form,
     has_notices: bool,
+    is_zkcli: bool,
     edited: Mutex<Option<Edited>>,
     shows_events: AtomicBool,
 }
 
 impl Screen {
-    pub(super) fn standard(form: Form, has_notices: bool) -> Self {
-        Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices)
+    pub(super) fn standard(form: Form, has_notices: bool, is_zkcli: bool) -> Self {
+        Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices, is_zkcli)
     }
 
-    pub(super) fn new(out: Box<dyn Write + Send>, err: Box<dyn Write + Send>, form: Form, has_notices: bool) -> Self {
+    pub(super) fn new(
+        out: Box<dyn Write + Send>,
+        err: Box<dyn Write + Send>,
+        form: Form,
+        has_notices: bool,
+        is_zkcli: bool,
+    ) -> Self {
         Self {
             out: Mutex::new(out),
             err: Mutex::new(err),
             form,
             has_notices,
+            is_zkcli,
             edited: Mutex::new(None),
             shows_events: AtomicBool::new(true),
         }
@@ -103,6 +111,13 @@ impl Screen {
         }
     }
 
+    /// Prints a notice that only the users of zkCli expect.
+    pub(super) fn greet(&self, line: impl Display) {
+        if self.is_zkcli {
+            self.notice(line);
+        }
+    }
+
     /// Prints a line of a command's result to standard error, because zkCli prints that line there too. Does nothing in
     /// JSON mode, because the JSON output has a field with the same information.
     pub(super) fn remark(&self, line: impl Display) {
@@ -111,7 +126,7 @@ impl Screen {
         }
     }
 
-    /// Prints a watch event or a change of the connection state. A state change counts as a notice, so it is not
+    /// Prints a watch event or, as zkCli, a change of the connection state. A state change counts as a notice, so it is not
     /// printed if notices are disabled. Prints nothing if events are disabled.
     pub(super) fn show_event(&self, event: &Event) {
         if !self.shows_events() {
@@ -120,7 +135,9 @@ impl Screen {
         let is_answer = matches!(event, Event::Watch(_));
         let text = match (self.form, event) {
             (Form::Json, Event::Watch(event)) => print::event_json(event).to_string(),
-            _ => format!("\nWATCHER::\n\n{}", print::event(event)),
+            _ if self.is_zkcli => format!("\nWATCHER::\n\n{}", print::event(event)),
+            (Form::Text, Event::Watch(event)) => print::event_line(event),
+            (_, Event::Connection(_)) => return,
         };
         let edited = lock(&self.edited);
         match edited.as_ref() {

@@ -3,6 +3,8 @@
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
 
+use clap::{Arg, Args, Command, FromArgMatches};
+
 use super::*;
 
 /// A writer that captures its output for the test to read.
@@ -28,11 +30,89 @@ impl Write for Text {
 
 /// Returns a shell whose server is unreachable, with its captured standard output and standard error.
 fn shell(form: Form) -> (Shell, Text, Text) {
+    shell_as(form, true)
+}
+
+fn shell_as(form: Form, is_zkcli: bool) -> (Shell, Text, Text) {
     let (out, err) = (Text::default(), Text::default());
-    let screen = Arc::new(Screen::new(Box::new(out.clone()), Box::new(err.clone()), form, true));
+    let screen = Arc::new(Screen::new(Box::new(out.clone()), Box::new(err.clone()), form, true, is_zkcli));
     // No ZooKeeper server answers on port 9 of the loopback interface. Usually nothing listens there.
-    let invocation = Invocation::parse(&["-server".to_owned(), "127.0.0.1:9".to_owned()]).expect("good");
+    let mut invocation = parse("shell --server 127.0.0.1:9").expect("good");
+    invocation.zkcli = is_zkcli;
     (Shell::start(invocation, screen).expect("a thread"), out, err)
+}
+
+fn parse(line: &str) -> Result<ShellArgs, clap::Error> {
+    let shell = ShellArgs::augment_args(Command::new("shell"));
+    let program = Command::new("zoo-server").arg(Arg::new("level").long("level").global(true)).subcommand(shell);
+    let matches = parse_with_zkcli(program, format!("zoo-server {line}").split(' ').map(Into::into))?;
+    ShellArgs::from_arg_matches(matches.subcommand_matches("shell").expect("the shell"))
+        .map(ShellArgs::take_json_option)
+}
+
+#[test]
+fn zkclis_spellings_mean_the_ordinary_options() {
+    for (zkcli, ordinary) in [
+        ("shell -server a:1/b -timeout 500 -r ls /", "shell --server a:1/b --session-timeout 0.5s --read-only ls /"),
+        (
+            "shell -server=a -timeout=5s -waitforconnection",
+            "shell --server a --session-timeout 5s --wait-for-connection",
+        ),
+        ("shell -Da=b -D c=d=e -client-configuration f", "shell -D a=b -Dc=d=e --client-configuration f"),
+        ("--level shell shell --zkcli -q -server a -server shell", "shell --zkcli --quiet --server shell"),
+        ("shell ls --json /", "shell --json ls /"),
+    ] {
+        assert_eq!(parse(zkcli).expect(zkcli), parse(ordinary).expect(ordinary));
+    }
+    for line in [
+        "-server",
+        "-timeout",
+        "-timeout x",
+        "-timeout 0",
+        "-sevrer a:1 ls /",
+        "-D novalue ls /",
+        "--cacert",
+        "-server a -server b",
+    ] {
+        assert!(parse(&format!("shell {line}")).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn options_end_where_the_command_begins() {
+    let command = "lock -q /a -- run -server b -timeout 5 --json --help";
+    let parsed = parse(&format!("shell -server a {command}")).expect("valid arguments");
+    assert_eq!(
+        (&*parsed.server(), &*parsed.command.join(" "), parsed.json, parsed.quiet),
+        ("a", command, false, false)
+    );
+}
+
+#[test]
+fn only_zkcli_ignores_arguments() {
+    let (mut strict, out, err) = shell_as(Form::Text, false);
+    let mut rejects = |line: &str, complaint: &str| {
+        strict.take_line(line);
+        let text = err.take();
+        assert!(strict.last != 0 && text.contains(complaint) && !text.contains("hunter2"), "{line}: {text}");
+    };
+    for name in commands::command_names().filter(|name| *name != "lock") {
+        rejects(&format!("{name} /a /b /c /d"), "Unexpected argument");
+    }
+    for line in ["ls /a /b", "get /a /b", "deleteall /a /b", "create /a -f file acl /b", "quit /b", "redo 0 /b"] {
+        rejects(line, "Unexpected argument: /b");
+    }
+    rejects("addauth digest user hunter2", "Unexpected argument");
+    rejects("reconfig -remove 1 -remove 2", "-remove is given twice");
+    rejects("get --raw -s /a", "cannot be combined");
+    rejects("printwatches yes", "on|off");
+    rejects("lock --wait soon /a -- true", "write it with a unit");
+    strict.take_line("close");
+    assert_eq!(out.take() + &err.take(), "");
+
+    let (mut tolerant, _, err) = shell(Form::Text);
+    tolerant.take_line("deleteall /a /b");
+    assert!(err.take().starts_with("cannot connect"));
 }
 
 #[test]

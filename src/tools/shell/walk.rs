@@ -1,63 +1,12 @@
 //! What the shell's commands share that send many requests.
 
 use std::collections::VecDeque;
-use std::thread;
-use std::time::Instant;
 
-use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, Stat};
+use zoo_runtime::client::{Client, Error, ErrorCode, Stat};
 
 use super::failure::Failure;
+use crate::command::parallel::{BATCH_LEN, in_parallel};
 use crate::command::progress::ProgressLine;
-
-/// The number of requests in flight. Each needs a thread, because the client blocks.
-const THREADS_MAX: usize = 16;
-
-/// The number of znodes that are read before they are visited.
-const BATCH_LEN: usize = 1024;
-
-pub(super) fn is_lost(error: &Error) -> bool {
-    error.code() == Some(ErrorCode::CONNECTION_LOSS)
-}
-
-/// Repeats a request while its connection is lost, for up to the session timeout. Each try waits for a connection.
-pub(super) fn patiently<T>(client: &Client, mut request: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
-    let mut first_loss = None;
-    loop {
-        match request() {
-            Err(error)
-                if is_lost(&error)
-                    && first_loss.get_or_insert_with(Instant::now).elapsed() < client.session_timeout() => {}
-            result => return result,
-        }
-    }
-}
-
-/// Maps the items, and keeps their order. Each thread stops at its first error.
-pub(super) fn in_parallel<T: Sync, U: Send, E: Send>(
-    items: &[T],
-    map: impl Fn(&T) -> Result<U, E> + Sync,
-) -> Result<Vec<U>, E> {
-    thread::scope(|scope| {
-        let parts = items.chunks(items.len().div_ceil(THREADS_MAX).max(1));
-        let threads: Vec<_> = parts.map(|part| scope.spawn(|| part.iter().map(&map).collect())).collect();
-        let parts = threads.into_iter().map(|thread| thread.join().expect("the thread does not panic"));
-        Ok(parts.collect::<Result<Vec<Vec<U>>, E>>()?.into_iter().flatten().collect())
-    })
-}
-
-/// Like [`in_parallel`], for many znodes. It shows the progress.
-pub(super) fn each<T: Sync, U: Send>(
-    what: &str,
-    items: &[T],
-    map: impl Fn(&T) -> Result<U, Error> + Sync,
-) -> Result<Vec<U>, Error> {
-    let (mut line, mut all) = (ProgressLine::new(), Vec::new());
-    for batch in items.chunks(BATCH_LEN) {
-        line.show(|| format!("{what}: {} of {} znodes", all.len(), items.len()));
-        all.extend(in_parallel(batch, &map)?);
-    }
-    Ok(all)
-}
 
 /// Visits `top` and its descendants level by level, and shows the progress. `read` returns what `visit` needs, and the
 /// children to go on with. Znodes that are deleted in the meantime are skipped.
@@ -71,8 +20,8 @@ pub(super) fn breadth_first<T: Send>(
     let (mut open, mut line, mut count) = (VecDeque::from([top.to_owned()]), ProgressLine::new(), 0);
     while !open.is_empty() {
         let paths: Vec<_> = open.drain(..open.len().min(BATCH_LEN)).collect();
-        let results = in_parallel(&paths, |path| match patiently(client, || read(path)) {
-            Err(error) if is_lost(&error) => Err(error),
+        let results = in_parallel(&paths, |path| match client.retry(|| read(path)) {
+            Err(error) if error.is_connection_loss() => Err(error),
             result => Ok(result),
         });
         for (path, result) in paths.iter().zip(results?) {
@@ -88,19 +37,6 @@ pub(super) fn breadth_first<T: Send>(
         }
         count += paths.len();
         line.show(|| format!("reading: {count} znodes, and at least {} to go", open.len()));
-    }
-    Ok(())
-}
-
-/// Creates the missing ancestors of `path`. They have no data, and are open to everyone.
-pub(super) fn create_parents(client: &Client, path: &str, mode: CreateMode) -> Result<(), Error> {
-    for (end, _) in path.match_indices('/').skip(1) {
-        // The server checks the right to create a znode even if it exists.
-        match client.exists(&path[..end]) {
-            Ok(None) => client.create_if_absent_with(&path[..end], None, mode, &AclList::OPEN)?,
-            Err(error) if error.code() != Some(ErrorCode::NO_AUTH) => return Err(error),
-            _ => {}
-        }
     }
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! The shell command `watch`, which streams the events of a znode or a subtree.
 
-use std::num::NonZeroU64;
-
 use serde_json::{Map, Value, json};
 use zoo_runtime::client::{AddWatchMode, ConnectionState, Event, WatchEvent, WatcherType};
 
@@ -13,10 +11,11 @@ use super::options::Parsed;
 use super::print;
 use super::screen::Form;
 use crate::command::copy::is_within;
+use crate::command::units::count_in;
 
 pub(super) fn watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let [path] = parsed.exactly()?;
-    let count = parsed.number::<NonZeroU64>("n")?;
+    let count = parsed.read("n", count_in(1..=u32::MAX))?;
     let (mode, kind) = match parsed.has("R") {
         true => (AddWatchMode::PersistentRecursive, WatcherType::PersistentRecursive),
         false => (AddWatchMode::Persistent, WatcherType::Persistent),
@@ -26,7 +25,7 @@ pub(super) fn watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fa
     let inbox = Inbox::open()?;
     context.client.watch(path, mode)?;
     context.screen.notice(format!("Watching {path}"));
-    let answer = stream(context, parsed, &inbox, count.map_or(u64::MAX, NonZeroU64::get));
+    let answer = stream(context, parsed, &inbox, count.map_or(u64::MAX, u64::from));
     // The last command needs no cleanup, which could wait for a server.
     if context.invocation.command.is_empty() {
         let _ = context.client.force_remove_watches(path, kind);
@@ -70,8 +69,7 @@ fn stream(context: &Context<'_>, parsed: &Parsed, inbox: &Inbox, mut left: u64) 
 
 /// An event as text and as JSON. The data is read afterwards, so it may be newer, or gone.
 fn describe(context: &Context<'_>, event: &WatchEvent, has_data: bool) -> (String, Value) {
-    let (mut text, mut object) =
-        (format!("{} {}", print::event_type(event.kind), event.path), print::event_json(event));
+    let (mut text, mut object) = (print::event_line(event), print::event_json(event));
     if has_data && let Ok((data, stat)) = context.client.get_nullable(&event.path) {
         // The quotes keep the event on one line.
         text = format!("{text} {}", json!(data.as_deref().map(String::from_utf8_lossy)));

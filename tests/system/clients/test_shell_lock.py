@@ -57,7 +57,7 @@ def test_exit_codes(server, hold):
     assert (done.returncode, done.stdout) == (7, "input--help\n")
     assert lock(server, "--", "/nonexistent").returncode == 127 and lock(server).returncode == 125
     holder, _ = hold(FAMILY)
-    assert lock(server, "-wait", "0.2", "--", "echo", "ran").returncode == 124
+    assert lock(server, "--wait", "200ms", "--", "echo", "ran").returncode == 124
     holder.terminate()
     assert ended(holder) == (143, "")
     tokens = zoo_server(
@@ -65,6 +65,40 @@ def test_exit_codes(server, hold):
     )
     first, second = map(int, tokens.stdout.split())
     assert first < second
+
+
+def test_every_earlier_contender_is_awaited(server):
+    """The names of kazoo, Curator, Go's client, Apache's recipe, and others"""
+    client = Client(server)
+    assert {client.create(path).err for path in ("/locks", "/locks/a", "/locks/a/0-no-contender")} == {OK}
+    for prefix in "ff__lock__", "ff__rlock__", "_c_f-f-lock-", "_c_f-__WRIT__", "_c_ff-lock-", "x-72057594037927936-", "lock-9", "":
+        err, path = client.create(f"/locks/a/{prefix}", flags=3)
+        assert (err, lock(server, "--wait", "0", "--", "true").returncode, client.delete(path)) == (OK, 124, OK), prefix
+    assert lock(server, "--wait", "0", "--", "true").returncode == 0 and client.children("/locks/a") == ["0-no-contender"]
+
+
+@pytest.mark.kazoo
+def test_kazoo_waits_for_the_shell(server, hold, cleanup):
+    from kazoo.client import KazooClient
+
+    kazoo = KazooClient(server.address)
+    kazoo.start(WAIT_SECONDS_MAX)
+    cleanup.callback(kazoo.stop)
+    holder, _ = hold(FAMILY)
+    assert not any(kind("/locks/a").acquire(blocking=False) for kind in (kazoo.Lock, kazoo.ReadLock, kazoo.WriteLock))
+    holder.terminate()
+    assert kazoo.Lock("/locks/a").acquire(timeout=WAIT_SECONDS_MAX)
+
+
+def test_a_signal_ends_the_wait(server, hold, cleanup):
+    hold(FAMILY)
+    before = Client(server).children("/locks/a")
+    words = [zoo_binary(), "shell", "--server", server.address, "lock", "/locks/a", "--", "echo", "ran"]
+    waiter = cleanup.enter_context(subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True))
+    cleanup.callback(waiter.kill)
+    assert waiter.stderr.readline().startswith("Waiting")
+    waiter.terminate()
+    assert ended(waiter) == (143, "Interrupted.\n") and sorted(Client(server).children("/locks/a")) == sorted(before)
 
 
 def test_the_command_does_not_outlive_the_lock(server, hold):

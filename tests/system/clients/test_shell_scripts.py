@@ -7,7 +7,7 @@ import subprocess
 
 import pytest
 
-from tests.system.lib.client import NO_AUTH, NO_NODE, OK, Client
+from tests.system.lib.client import NO_NODE, OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import OPEN, Op, create_body
 from tests.system.lib.servers import zoo_binary
@@ -19,7 +19,7 @@ ALICE = "digest:alice:aYXlLOpEooaV1cRAvUL1fp9Qt7E="  # alice:secret
 
 
 def shell(server, *words, code=0, **options):
-    done = zoo_server("shell", "-q", "-server", server.address, *words, **{"input": ""} | options)
+    done = zoo_server("shell", "--server", server.address, *words, **{"input": ""} | options)
     assert done.returncode == code, done
     return done
 
@@ -46,6 +46,14 @@ def test_values_and_parents(server, tmp_path):
     assert "has the commands" in script(server, "set /a -f -", "more", code=1).stderr
     assert "jute.maxbuffer" in shell(server, "set", "/a", "-f", "-", input="x" * (2 << 20), code=1).stderr
     assert not Client(server).exists("/x")
+
+
+def test_only_answers_are_printed(server):
+    assert Client(server).create("/a", BINARY).err == OK
+    done = subprocess.run([zoo_binary(), "shell", "get", "--raw", "/a"], env={"ZOO_CONNECT": server.address}, capture_output=True)
+    assert (done.returncode, done.stdout, done.stderr) == (0, BINARY, b"")
+    done = script(server, "create /null", "get --raw -w /null", "set /null x")
+    assert (done.stdout, done.stderr) == ("NodeDataChanged /null\n", "Created /null\n")
 
 
 def test_a_script_stops_at_its_first_failure(server):
@@ -128,7 +136,7 @@ def test_a_copy_keeps_data_acls_and_counters(server, start_server, tmp_path):
     assert file.stat().st_mode & 0o777 == 0o600 and "exists" in shell(server, *alice, "savetree", "/app", file, code=1).stderr
 
     for target, login in (server, alice), (other, ()):
-        assert "create /new/copy/fixed/below\n" in shell(target, "loadtree", "--dry-run", file, "/new/copy").stdout
+        assert "create /new/copy/fixed/below (0 bytes)\n" in shell(target, "loadtree", "--dry-run", file, "/new/copy").stdout
         assert not Client(target).exists("/new")
         for created in 10, 0:
             assert json.loads(shell(target, *login, "--json", "loadtree", file, "/new/copy").stdout)["created"] == created
@@ -156,6 +164,15 @@ def document(*znodes):
     return json.dumps({"version": 1, "znodes": [{"path": "/"}, {"path": "/a"}, *znodes]})
 
 
+def test_what_a_file_does_not_record_is_no_difference(server):
+    script(server, f"create -p /top/a '' {ALICE}:cdrwa,world:anyone:r", "create /top/z '' world:anyone:rw")
+    saved = shell(server, "savetree", "--no-acl", "/top", "-").stdout
+    for sides in ("file:-", "/top"), ("/top", "file:-"):
+        assert "not compared" in shell(server, "difftree", *sides, input=saved).stderr
+    partly = document({"path": "/z", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]})
+    assert shell(server, "--auth", "digest:alice:secret", "difftree", "file:-", "/top", input=partly, code=1).stdout == "~ /z (acl)\n"
+
+
 def test_a_bad_file_writes_nothing(server):
     acl = lambda scheme, name: [{"scheme": scheme, "id": name, "perms": "r"}]
     for text, problem in [
@@ -169,27 +186,6 @@ def test_a_bad_file_writes_nothing(server):
         assert not Client(server).exists("/top")
     assert "belong to the servers" in shell(server, "loadtree", "-", "/zookeeper/x", input=document(), code=1).stderr
     shell(server, "loadtree", "-", "/top", input=document({"path": "/z", "data": "x" * 1_048_000}))
-
-
-@pytest.mark.parametrize("login, own", [((), "ip:127.0.0.1"), (("--auth", "digest:alice:secret"), ALICE)], ids=["anonymous", "digest"])
-def test_an_interrupted_load_is_finished(server, login, own):
-    """The first run has created a read-only parent with an entry for itself, and no child yet."""
-    text = document({"path": "/p", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]}, {"path": "/p/child"})
-    text = text.replace('"/a"', '"/a", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]')
-    script(server, "create /top", f"create /top/p '' world:anyone:r,{own}:cdrwa,ip:192.0.2.1:", f"create /top/a '' {own}:cdrwa")
-    shell(server, *login, "loadtree", "--only-missing", "-", "/top", input=text)
-    assert "cdrwa" in shell(server, *login, "getAcl", "/top/a").stdout, "that ACL has no mark"
-    assert shell(server, "getAcl", "/top/p").stdout == "'world,'anyone\n: r\n" and Client(server).exists("/top/p/child")
-
-
-def test_an_overwrite_shows_no_secret_under_the_old_acl(server):
-    script(server, "create -p /top/z public")
-    stranger = Client(server)
-    secret = {"path": "/z", "data": "secret", "acl": [{"scheme": "digest", "id": ALICE.partition(":")[2], "perms": "cdrwa"}]}
-    shell(server, "--auth", "digest:alice:secret", "loadtree", "--overwrite", "-", "/top", input=document(secret))
-    stat = json.loads(shell(server, "--auth", "digest:alice:secret", "--json", "get", "/top/z").stdout)
-    assert (stat["data"], stat["stat"]["aversion"]) == ("secret", 2)
-    assert stranger.get("/top/z").err == NO_AUTH
 
 
 @pytest.mark.system

@@ -211,7 +211,7 @@ def both_shells(*zkcli_marks):
         "shell",
         [
             pytest.param([ZKCLI], id="zkcli", marks=[pytest.mark.apache, *zkcli_marks]),
-            pytest.param([zoo_binary(), "shell", "--keep-going"], id="shell"),
+            pytest.param([zoo_binary(), "shell", "--zkcli"], id="shell"),
         ],
     )
 
@@ -315,8 +315,8 @@ def test_output_for_scripts(address):
     stat = '"stat":{'
     for server, words, code, out, err in [
         (address, ["-q", "create", "/script", "data"], 0, "^$", "^Created /script\n$"),
-        (address, ["get", "/script"], 0, "^data\n$", "^Connecting to "),
-        (address, ["-q", "get", "/script"], 0, "^data\n$", "^$"),
+        (address, ["--zkcli", "get", "/script"], 0, "^data\n$", "^Connecting to "),
+        (address, ["get", "/script"], 0, "^data\n$", "^$"),
         (address, ["--json", "get", "/script"], 0, '^{"command":"get","data":"data","data_base64":"ZGF0YQ==","path":"/script",' + stat, ""),
         (address, ["--json", "-q", "get", "/none"], 1, '"code":-101,"message":"Node does not exist: /none","name":"NONODE"', "^Node does"),
         (address, ["-q", "delete", "/script"], 0, "^$", "^$"),

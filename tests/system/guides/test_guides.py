@@ -40,7 +40,7 @@ def translate(line):
         return ""
     if command == "cargo run --release":
         # The reader leaves this server running in another terminal.
-        return "zoo-server &\nzoo-server shell -waitforconnection ls /"
+        return "zoo-server &\nzoo-server shell --wait-for-connection ls /"
     command = command.replace("cargo run --release --", "zoo-server")
     assert not command.startswith("cargo "), "add this command to SKIPPED"
     if comment.startswith("prints: "):

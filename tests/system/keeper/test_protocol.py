@@ -347,8 +347,9 @@ def test_shell(start_server, kind):
     shell("create -i /a/b/c second")
     assert "cannot be combined" in zoo_server("shell", "-server", server.address, "create", "-i", "-s", "/a").stderr
     assert client.get("/root/a/b/c").data == b"first"
-    assert [line for line in shell("lsr /").splitlines() if line.startswith("/")] == ["/a", "/a/b", "/a/b/c"]
+    assert shell("ls -R /a").splitlines() == ["/a", "/a/b", "/a/b/c"]
     shell("deleteall /a")
     assert client.children("/root") == ["hidden"]
     if kind == "zoo":
+        assert call(client, list_recursive("/root")) == [[]]
         assert {f"zk_op_{op}_latency_cnt" for op in ("createIfNotExists", "listRecursive", "removeRecursive")} <= set(server.mntr())

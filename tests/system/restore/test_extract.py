@@ -30,7 +30,7 @@ def site(start_server, tmp_path):
     wait_archived(server, client.last_zxid)
 
     def command(path, *options, into=server.address):
-        return "backup", "extract", str(tmp_path), path, "--into", into, *options
+        return "backup", "extract", str(tmp_path), path, "--server", into, *options
 
     return server, client, command
 
@@ -99,7 +99,8 @@ def test_changed_subtree(site):
     now = znodes(client)
     succeeds(*command("/app", *point, "--only-missing"))
     assert contents(znodes(client)) == contents(then) | contents(now)
-    assert "set the data of 1 and the ACL of 1. 0 ephemeral znodes are left out, and 1 later" in succeeds(*command("/", *point))
+    summary = succeeds(*command("/", *point))
+    assert "set the data of 1 and the ACL of 1," in summary and "0 ephemeral znodes, and keeps 1 later znode and" in summary
     after = znodes(client)
     assert contents(after) == contents(now) | contents(then)
     assert all(after[path] == now[path] for path in ("/app/same", "/app/new"))
@@ -122,7 +123,8 @@ def test_refusals(site):
     fails(2, "belong to the servers", *command("/zookeeper/quota"))
     assert zoo_server(*command("/app", *point, into=server.address + "/none")).returncode == 1
     assert znodes(client) == {}
-    fails(1, "1 of 4 changes were refused", *command("/app", *point))
+    assert client.create("/app").err == client.create("/app/private", acls=private).err == OK
+    fails(1, "1 of 2 changes were refused", *command("/app", *point))
     assert znodes(client).keys() == then.keys() - {"/app/private/child"}
     succeeds(*command("/app", *point, *SUPER))
     assert contents(znodes(client)) == contents(then)
@@ -169,7 +171,7 @@ def archive_of(new_server, tmp_path):
         assert Client(source).sync() == OK
         source.stop()
         succeeds("backup", "create", source.config_file, "--to", tmp_path / "archive")
-        return lambda path, server: ("backup", "extract", str(tmp_path / "archive"), path, "--into", server.address)
+        return lambda path, server: ("backup", "extract", str(tmp_path / "archive"), path, "--server", server.address)
 
     return make
 
@@ -209,7 +211,7 @@ def test_high_counters_beside_a_producer(archive_of, server):
     with ThreadPoolExecutor(1) as pool:
         first = pool.submit(produce)
         succeeds(*command("/a/secret", server))
-        fails(1, "1 znodes are conflicts", *command("/a", server))
+        fails(1, "1 conflict could not", *command("/a", server))
         assert int(first.result()[-10:]) >= high
     client = Client(server)
     assert client.ask(Op.AUTH, auth_body("digest", b"app:pw"), xid=-4).err == OK
@@ -226,9 +228,10 @@ def test_counters_on_apache(archive_of, start_server):
     }
     command, apache = archive_of(content | {"/a/z": {}}), start_server(kind="apache")
     done = zoo_server(*command("/a", apache))
-    assert done.returncode == 1 and "/a/endless is too low by more" in done.stderr and "/a/read is too low" in done.stderr, done
+    assert done.returncode == 1 and "/a/endless is too low by more" in done.stderr and "/a/read" not in done.stderr, done
     client = Client(apache)
     assert count <= draw(client, "/a") <= count + 3 and sorted(client.children("/a")) == ["endless", "read", "z"]
+    assert counters(znodes(client))["/a/read"] == 3
 
 
 @pytest.mark.apache
@@ -256,13 +259,13 @@ def test_newer_data_stays(site):
     assert client.create("/app/lock", b"mine", flags=EPHEMERAL).err == client.set("/app/updated", b"now").err == OK
     now = contents(znodes(client))
     mark(server, client)
-    for options, code in (("--dry-run",), 0), ((), 1), ((), 1):
+    for options, code in (("--dry-run",), 1), ((), 1), ((), 1):
         done = zoo_server(*command("/app", *point, *options))
         conflicts = [line.split()[1] for line in done.stdout.splitlines() if line.startswith("conflict")]
         assert (done.returncode, conflicts) == (code, ["/app/acl:", "/app/again:", "/app/lock:", "/app/updated:"]), done
     assert contents(znodes(client)) == then | now and "--overwrite" in done.stderr
     succeeds(*command("/app", *point, "--only-missing"))
-    fails(1, "1 znodes are conflicts", *command("/app", *point, "--overwrite", *SUPER))
+    fails(1, "1 conflict could not", *command("/app", *point, "--overwrite", *SUPER))
     assert contents(znodes(client)) == then | {"/app/lock": now["/app/lock"]}
 
 
@@ -272,7 +275,7 @@ def test_data_from_after_a_deletion_stays_despite_an_earlier_set(site):
     point = mark(server, client)
     assert client.set("/app", b"routine").err == client.delete("/app/gone") == client.set("/app", b"now").err == OK
     mark(server, client)
-    fails(1, "1 znodes are conflicts", *command("/app", *point))
+    fails(1, "1 conflict could not", *command("/app", *point))
     assert (client.get("/app").data, client.children("/app")) == (b"now", ["gone"])
 
 

@@ -80,7 +80,7 @@ set_first_acls() {
     split_list users "$ZOO_SERVER_USERS"
     split_list passwords "$ZOO_SERVER_PASSWORDS"
     printf -v acl 'sasl:%s:cdrwa,' "${users[@]}"
-    local shell=(zoo-server shell -q -server "$1" -timeout 2000 -waitforconnection)
+    local shell=(zoo-server shell --server "$1" --session-timeout 2s --wait-for-connection)
     local -x ZOO_AUTH=sasl:${users[0]}:${passwords[0]}
     for path in /zookeeper/quota /zookeeper /; do
         old=$("${shell[@]}" getAcl $path 2>&1) || [[ $old == *"Insufficient permission"* ]] || { echo "$old"; return 1; }

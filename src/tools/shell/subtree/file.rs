@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use zoo_core::wire::path;
 use zoo_runtime::client::{Acl, AclList, Id};
 
+use crate::command::copy::acl::is_masked;
+use crate::command::copy::parent;
 use crate::shell::print;
 
 const VERSION: u32 = 1;
@@ -59,15 +61,6 @@ struct Entry {
     scheme: String,
     id: String,
     perms: String,
-}
-
-/// Whether the server has hidden a digest from a client without ADMIN. Such an entry matches nobody.
-pub(super) fn is_masked(entry: &Acl<'_>) -> bool {
-    entry.id.scheme == "digest" && entry.id.id.ends_with(":x")
-}
-
-pub(super) fn parent(path: &str) -> Option<&str> {
-    path.rfind('/').filter(|_| path != "/").map(|end| &path[..end.max(1)])
 }
 
 pub(super) fn encode(subtree: &Subtree) -> Vec<u8> {

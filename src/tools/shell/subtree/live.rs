@@ -5,8 +5,9 @@ use std::collections::HashMap;
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_runtime::client::{AclList, Client, Stat};
 
-use super::file::{Subtree, Znode, is_masked, parent};
-use crate::command::copy::counter_of;
+use super::file::{Subtree, Znode};
+use crate::command::copy::acl::is_masked;
+use crate::command::copy::{counter_of, parent};
 use crate::shell::failure::Failure;
 use crate::shell::walk::breadth_first;
 

@@ -3,7 +3,6 @@
 mod file;
 mod live;
 mod load;
-mod plan;
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -21,6 +20,7 @@ use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
+use crate::command::units::counted;
 
 /// The exit codes of `difftree` are those of `diff`.
 const EXIT_DIFFERENT: u8 = 1;
@@ -37,7 +37,7 @@ pub(super) fn save(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
         _ => {}
     }
     let (subtree, ephemerals) = live::read(context.client, top, !parsed.has("no-acl"))?;
-    let summary = format!("{} znodes, without {ephemerals} ephemeral ones", subtree.len());
+    let summary = format!("{}, without {}", counted(subtree.len(), "znode"), counted(ephemerals, "ephemeral one"));
     if parsed.has("dry-run") {
         context.screen.remark(format!("Would save {summary}"));
     } else {
@@ -62,8 +62,17 @@ fn write(path: &Path, bytes: &[u8], may_exist: bool) -> io::Result<()> {
 }
 
 pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let ([first, second], has_acl) = (parsed.exactly()?, !parsed.has("no-acl"));
-    let (first, second) = (read_side(context, first, has_acl)?, read_side(context, second, has_acl)?);
+    let [first, second] = parsed.exactly()?;
+    let read_saved = |side: &str| side.strip_prefix("file:").map(|name| read_file(context, name)).transpose();
+    let saved = [read_saved(first)?, read_saved(second)?];
+    // Live ACLs may be hidden, so they are read only if there is something to compare them with.
+    let has_acl = !parsed.has("no-acl") && saved.iter().flatten().all(|file| file.values().any(|it| it.acl.is_some()));
+    if !parsed.has("no-acl") && saved.iter().flatten().flat_map(Subtree::values).any(|it| it.acl.is_none()) {
+        context.screen.notice("ACLs that the file does not record are not compared.");
+    }
+    let [one, other] = saved;
+    let first = one.map_or_else(|| read_live(context, first, has_acl), Ok)?;
+    let second = other.map_or_else(|| read_live(context, second, has_acl), Ok)?;
     let (mut answer, mut objects) = (Answer::default(), Vec::new());
     for path in first.keys().chain(second.keys()).collect::<BTreeSet<_>>() {
         let (line, kinds) = match (first.get(path), second.get(path)) {
@@ -81,15 +90,13 @@ pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
 }
 
 fn differences(one: &Znode, other: &Znode, has_acl: bool) -> Vec<&'static str> {
-    let kinds = [("data", one.bytes() != other.bytes()), ("acl", has_acl && one.acl != other.acl)];
+    let acls = one.acl.as_ref().zip(other.acl.as_ref()).filter(|_| has_acl);
+    let kinds = [("data", one.bytes() != other.bytes()), ("acl", acls.is_some_and(|(one, other)| one != other))];
     kinds.into_iter().filter_map(|(kind, differs)| differs.then_some(kind)).collect()
 }
 
-/// Reads `/PATH`, `HOST:PORT,.../PATH` or `file:NAME`.
-fn read_side(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree, Failure> {
-    if let Some(name) = side.strip_prefix("file:") {
-        return read_file(context, name);
-    }
+/// Reads `/PATH` or `HOST:PORT,.../PATH`.
+fn read_live(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree, Failure> {
     let (servers, top) = side.split_at(side.find('/').unwrap_or(side.len()));
     let read = if servers.is_empty() {
         live::read(context.client, top, has_acl)

@@ -9,5 +9,5 @@ member() { echo "server.$1=$(host "$1"):2888:3888:participant$CLIENT_ADDRESS"; }
 as_super() {
     local id servers=
     for id in "${@:2}"; do servers+="${servers:+,}$(host "$id"):$TLS_PORT"; done
-    ZOO_AUTH="digest:super:${SUPER_PASSWORD:-}" timeout 30 zoo-server shell -q --tls -timeout 10000 -server "$servers" <<<"$1"
+    ZOO_AUTH="digest:super:${SUPER_PASSWORD:-}" timeout 30 zoo-server shell -q --tls --session-timeout 10s --server "$servers" <<<"$1"
 }

@@ -1,14 +1,11 @@
 //! `zoo-server backup extract`: brings a subtree from an archive back into a running ensemble.
 //!
 //! The command is an ordinary client, so ACLs, quotas and watches apply, and Apache's servers work too. It first compares
-//! the archived subtree with the live one (`plan`), and then writes the difference (`apply`). It deletes nothing. So a
+//! the archived subtree with the live one, and then writes the difference (`command::copy`). It deletes nothing. So a
 //! run that was interrupted can simply be repeated. `later` reads what happened after the target.
 
-mod apply;
 mod later;
-mod plan;
-
-use std::fmt::Write as _;
+mod source;
 
 use clap::Args;
 use zoo_core::storage::validate::validate;
@@ -16,33 +13,33 @@ use zoo_core::tree::View;
 use zoo_core::wire::path;
 use zoo_runtime::client::{Client, Error, ErrorCode};
 
-use self::apply::Refusal;
 use self::later::{Later, Mistake};
-use self::plan::{Action, Conflict, Plan, Planner, Reset};
+use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
-use crate::command::connect::ConnectArgs;
+use crate::command::connect::{ConnectArgs, ServerArgs};
+use crate::command::copy::{self, Conflict, Plan};
 use crate::command::logging::{print_error, print_text};
+use crate::command::units::counted;
 use crate::store::Location;
-
-/// A failed run lists at most this many znodes.
-const SHOWN_MAX: usize = 20;
 
 const AUTHENTICATE: &str = "give the super user's credentials with --auth, and run the command again";
 const REPEAT: &str = "remove the cause, and run the command again; it continues where it has stopped";
 
 /// Options of `backup extract`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "\
-Missing znodes are created with their data, ACL and sequence counter, and so are missing ancestors. Changed znodes get
-their archived data and ACL back, unless they were changed after a deletion in the subtree. Then they are conflicts, and so
-are znodes that were created again. Conflicts stay as they are, and the command exits with 1. Nothing is deleted, and
-ephemeral znodes are left out.
+#[command(mut_arg("server", |arg| arg.alias("into")), after_help = "\
+Missing znodes are created with their data, ACL and sequence counter, and so are missing ancestors. Changed znodes get \
+their archived data and ACL back, unless they were changed after a deletion in the subtree. Then they are conflicts, and so \
+are znodes that were created again. Conflicts stay as they are, and the command exits with 1, also with --dry-run. Nothing \
+is deleted, and ephemeral znodes are left out.
+
+With a chroot, as in --server zk1:2181/copy, the subtree goes below that znode.
 
 Examples:
-  zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --into zk1:2181 --dry-run
-  zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --into zk1:2181")]
+  zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --server zk1:2181 --dry-run
+  zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --server zk1:2181")]
 pub(in crate::cli) struct ExtractArgs {
     /// The archive: a directory, or s3://BUCKET/PREFIX.
     #[arg(value_name = "STORE")]
@@ -55,9 +52,8 @@ pub(in crate::cli) struct ExtractArgs {
     #[command(flatten)]
     target: TargetArgs,
 
-    /// The servers to write to. With a chroot, as in zk1:2181/copy, the subtree goes below that znode.
-    #[arg(long, value_name = "HOST:PORT,...")]
-    into: String,
+    #[command(flatten)]
+    servers: ServerArgs,
 
     /// Print every change, and make none.
     #[arg(long)]
@@ -79,14 +75,15 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     let usage =
         |problem: &str| Failure::new(EXIT_CONFIG, problem, None, Some("see `zoo-server backup extract --help`"));
     path::validate(&args.path).map_err(|error| usage(&format!("{}: {error}", args.path)))?;
-    if plan::is_reserved(&args.path) {
+    if source::is_reserved(&args.path) {
         return Err(usage("the znodes in /zookeeper belong to the servers, and cannot be extracted"));
     }
     // Connect first, so that a wrong address shows before the archive is read.
-    let builder = args.connect.credentials().map_err(|problem| usage(&problem))?.client(&args.into);
+    let servers = args.servers.connect_string();
+    let builder = args.connect.credentials().map_err(|problem| usage(&problem))?.client(&servers);
     let client = builder.connect().map_err(|error| failed(&error, args))?;
     if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
-        return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&args.into), Some("create it first")));
+        return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&servers), Some("create it first")));
     }
     extract(args, &client)
 }
@@ -106,30 +103,45 @@ fn extract(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
         Some(Mistake::Deletion) => Reset::Nothing,
         Some(Mistake::Update) | None => Reset::Originals,
     };
-    let plan = Planner { archived, later: &later, client, reset }.plan(&args.path);
+    let source = Source { archived, later: &later, top: &args.path, reset };
+    let (wanted, ephemerals) = source.znodes();
+    let plan = copy::plan(client, wanted.into_iter(), |it, live, conflict| source.decide(it.path, live, conflict));
     let plan = plan.map_err(|error| failed(&error, args))?;
-    if later.mistake.is_none() && plan.count(|action| matches!(action, Action::Create { counter: 1.. })) > 0 {
+    if later.mistake.is_none() && plan.creates_counters() {
         print_error(
             "zoo-server: warning: the archive does not show the deletion. Sequence numbers from after its end may be given \
              out again. If it is only late, run the command once more",
         );
     }
-    plan.conflicts.iter().for_each(|(path, conflict)| print_text(&format!("{}\n", conflict.line(path))));
+    plan.conflicts.iter().for_each(|(path, it)| print_text(&format!("conflict {path}: {}\n", it.reason())));
+    let (servers, summary) =
+        (args.servers.connect_string(), summary(&plan, ephemerals, source.count_later(client, &plan)));
     if args.dry_run {
         plan.lines().for_each(|line| print_text(&format!("{line}\n")));
-        print_text(&format!("dry run, nothing was changed. It would {}\n", plan.summary()));
-        return Ok(());
+        print_text(&format!("dry run, nothing was changed. On {servers}, it would {summary}\n"));
+        return check_conflicts(&plan, "would not be restored", &servers);
     }
-    print_text(&format!("about to {}\n", plan.summary()));
-    let refused = apply::apply(&plan, archived, client).map_err(|error| failed(&error, args))?;
-    if !refused.is_empty() {
-        return Err(incomplete(&refused, plan.changes.len(), args));
-    }
-    if !plan.conflicts.is_empty() {
-        return Err(conflicting(&plan, args));
-    }
+    print_text(&format!("on {servers}, about to {summary}\n"));
+    copy::apply(client, &plan).map_err(|it| {
+        Failure::new(EXIT_FAILED, it.problem, Some(&servers), Some(it.error.as_ref().map_or(REPEAT, advice_for)))
+    })?;
+    check_conflicts(&plan, "could not be restored; all other changes are made", &servers)?;
     print_text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
     Ok(())
+}
+
+/// The changes as the end of a sentence.
+fn summary(plan: &Plan<'_>, ephemerals: usize, later: usize) -> String {
+    format!(
+        "create {}, set the data of {} and the ACL of {}, and raise {}. It leaves out {}, and keeps {} and {}.",
+        counted(plan.created(), "znode"),
+        plan.new_data().count(),
+        plan.new_acls().count(),
+        counted(plan.raised().count(), "counter"),
+        counted(ephemerals, "ephemeral znode"),
+        counted(later, "later znode"),
+        counted(plan.conflicts.len(), "conflict"),
+    )
 }
 
 fn check_exists(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
@@ -155,29 +167,21 @@ fn advice_for(error: &Error) -> &'static str {
 }
 
 fn failed(error: &Error, args: &ExtractArgs) -> Failure {
-    Failure::new(EXIT_FAILED, error, Some(&args.into), Some(advice_for(error)))
+    Failure::new(EXIT_FAILED, error, Some(&args.servers.connect_string()), Some(advice_for(error)))
 }
 
-fn incomplete(refused: &[Refusal], planned: usize, args: &ExtractArgs) -> Failure {
-    let mut problem = format!("{} of {planned} changes were refused:", refused.len());
-    for refusal in refused.iter().take(SHOWN_MAX) {
-        let _ = write!(problem, "\n    {}", refusal.line());
-    }
-    let advice = refused.iter().find_map(Refusal::error).map_or(REPEAT, advice_for);
-    Failure::new(EXIT_FAILED, problem, Some(&args.into), Some(advice))
-}
-
-fn conflicting(plan: &Plan<'_>, args: &ExtractArgs) -> Failure {
-    let problem =
-        format!("{} znodes are conflicts, and were not restored; all other changes are made", plan.conflicts.len());
-    let has = |kinds: &[Conflict]| plan.conflicts.iter().any(|(_, conflict)| kinds.contains(conflict));
-    let advice = if has(&[Conflict::CreatedAgain, Conflict::Changed]) {
-        "to compare them, extract into a copy, as with --into HOST:PORT/copy. --overwrite replaces their newer data, and \
+fn check_conflicts(plan: &Plan<'_>, consequence: &str, servers: &str) -> Result<(), Failure> {
+    let has = |is_kind: fn(Conflict) -> bool| plan.conflicts.iter().any(|(_, conflict)| is_kind(*conflict));
+    let advice = if plan.conflicts.is_empty() {
+        return Ok(());
+    } else if has(|it| matches!(it, Conflict::Differs(_))) {
+        "to compare them, extract into a copy, as with --server HOST:PORT/copy. --overwrite replaces their newer data, and \
          --only-missing accepts it"
-    } else if has(&[Conflict::Unreadable]) {
+    } else if has(|it| it != Conflict::Ephemeral) {
         AUTHENTICATE
     } else {
         "run the command again when those sessions have ended, or accept their znodes with --only-missing"
     };
-    Failure::new(EXIT_FAILED, problem, Some(&args.into), Some(advice))
+    let problem = format!("{} {consequence}", counted(plan.conflicts.len(), "conflict"));
+    Err(Failure::new(EXIT_FAILED, problem, Some(&servers), Some(advice)))
 }

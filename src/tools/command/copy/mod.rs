@@ -1,0 +1,22 @@
+//! Copies znodes into a running ensemble, for `backup extract` and the shell's `loadtree`.
+//!
+//! Each command supplies only the znodes, and its rule for those that exist and differ. [`plan()`] compares them with the
+//! live tree, and [`apply()`] writes the difference as an ordinary client. Nothing is deleted, so an interrupted run can
+//! be repeated.
+
+pub(crate) mod acl;
+mod apply;
+mod counter;
+mod live;
+mod plan;
+mod probe;
+mod refusal;
+mod wanted;
+
+pub(crate) use apply::apply;
+pub(crate) use counter::counter_of;
+pub(crate) use live::is_same_znode;
+pub(crate) use plan::{Conflict, Decision, Plan, plan};
+pub(crate) use probe::check;
+pub(crate) use refusal::{Refusal, listed};
+pub(crate) use wanted::{Wanted, is_within, parent};
