@@ -183,6 +183,7 @@ impl ConnectArgs {
         {
             return Err(restart::with_krb5_conf(&path));
         }
+        settings.warn_of_unused(&self.properties);
         Ok(Credentials { tls, sasl, auth, has_certificate: settings.has_certificate() })
     }
 

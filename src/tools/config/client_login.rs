@@ -72,6 +72,13 @@ impl ClientSettings {
         }
     }
 
+    /// Call this last. It only warns, because zkCli needs properties that mean nothing here.
+    pub(crate) fn warn_of_unused(&self, properties: &[(String, String)]) {
+        if let Some(setting) = self.0.unused(properties) {
+            tracing::warn!(target: "client", key = %setting.key, "the property is unknown, or does not apply");
+        }
+    }
+
     /// `java.security.krb5.conf`, if the process must start again to use it.
     pub(crate) fn pending_krb5_conf(&mut self) -> Option<PathBuf> {
         sasl::pending_krb5_conf(&mut self.0)

@@ -96,7 +96,11 @@ pub fn load_folders(source: &Source, overrides: &[(String, String)]) -> Result<F
     let mut settings = Settings::default();
     read_source(source, &mut settings, &mut Vec::new())?;
     overrides.iter().for_each(|(key, value)| settings.add(key, value, Location::CommandLine));
-    Folders::read(&mut settings).map_err(|error| ignored::explain(error, &settings))
+    let folders = Folders::read(&mut settings).map_err(|error| ignored::explain(error, &settings))?;
+    match settings.unused(overrides) {
+        Some(setting) => Err(setting.refuse("this command does not use the key", "set only dataDir and dataLogDir")),
+        None => Ok(folders),
+    }
 }
 
 /// Collects the settings of all sources.

@@ -208,6 +208,12 @@ impl Settings {
         ConfigError::new(ErrorKind::Missing, problem, advice).key(key.name).at(self.file.clone())
     }
 
+    /// The first of these settings from the command line that nothing has asked for.
+    pub(super) fn unused(&self, given: &[(String, String)]) -> Option<&Setting> {
+        let names = given.iter().map(|(key, _)| canonical(java_trim(key)));
+        names.filter(|name| !self.read.contains(*name)).find_map(|name| self.by_key.get(name))
+    }
+
     /// The keys that were asked for so far.
     #[cfg(test)]
     pub(super) fn read(&self) -> &BTreeSet<&'static str> {

@@ -278,6 +278,7 @@ def test_status_without_a_server():
     ):
         done = zoo_server("status", *arguments)
         assert (done.returncode, done.stdout) == (2, "") and done.stderr, done
+    assert "client.secrue" in zoo_server("status", "--server", "127.0.0.1:1", "-D", "client.secrue=true").stderr
     assert "expected HOST:PORT" in zoo_server("status", "--server", "http://host:8080").stderr
 
 

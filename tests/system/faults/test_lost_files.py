@@ -99,6 +99,8 @@ def test_purge_command(start_server, temp_folder):
     assert code == 0 and f"would remove {first}" in said and os.path.exists(first)
     code, said = purge(server.data_folder, "-n", "3")
     assert code == 1 and "check dataLogDir" in said and "removed" not in said
+    code, said = purge(server.config_file, "-n", "3", "-D", "datadir=other")
+    assert code == 2 and "does not use the key" in said
     code, said = purge(server.config_file, "-n", "3")
     assert code == 0 and f"removed {first}" in said and not os.path.exists(first)
     grow()
