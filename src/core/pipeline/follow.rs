@@ -215,9 +215,9 @@ impl Pipeline {
     fn compare_digest(&mut self, zxid: Zxid, digest: Option<TxnDigest>) -> Option<DigestMismatch> {
         let is_compared = self.tree.options().digest_enabled && !self.is_fuzzy;
         let expected = digest.filter(|digest| is_compared && digest.version == TxnDigest::VERSION)?.tree;
-        let actual = self.tree.view().digest();
-        self.digest_mismatches += u64::from(expected != actual);
-        (expected != actual).then_some(DigestMismatch { zxid, expected, actual })
+        let (actual, differs) = (self.tree.view().digest(), !self.tree.view().has_digest(expected));
+        self.digest_mismatches += u64::from(differs);
+        differs.then_some(DigestMismatch { zxid, expected, actual })
     }
 }
 

@@ -25,9 +25,9 @@ impl AclId {
     pub const OPEN: Self = Self(u32::MAX);
 }
 
-/// The maximum number of distinct ACLs. A znode stores its ACL id in 29 bits. The value with all 29 bits set is
+/// The maximum number of distinct ACLs. A znode stores its ACL id in 28 bits. The value with all 28 bits set is
 /// reserved for [`AclId::OPEN`].
-pub(super) const ACL_IDS_MAX: u32 = (1 << 29) - 1;
+pub(super) const ACL_IDS_MAX: u32 = (1 << 28) - 1;
 
 /// An ACL with precomputed data for permission checks.
 #[derive(PartialEq, Eq, Debug)]
@@ -169,7 +169,7 @@ impl Interner {
     /// Returns the id of an ACL and increments its reference count.
     ///
     /// # Panics
-    /// If the table already holds [`ACL_IDS_MAX`] distinct ACLs, which would take more than 100 GB.
+    /// If the table already holds [`ACL_IDS_MAX`] distinct ACLs, which would take more than 50 GB.
     pub(super) fn intern(&mut self, table: &mut AclTable, list: &AclList<'_>) -> AclId {
         if list.is_null() {
             return AclId::OPEN;
@@ -181,7 +181,7 @@ impl Interner {
         let id = self.free.pop().unwrap_or_else(|| {
             let id = u32::try_from(self.uses.len()).ok().filter(|&id| id < ACL_IDS_MAX);
             self.uses.push(0);
-            AclId(id.expect("ACL ids must fit in 29 bits"))
+            AclId(id.expect("ACL ids must fit in 28 bits"))
         });
         self.uses[id.0 as usize] = 1;
         let entry = Arc::new(AclEntry::new(list.borrowed().into_owned()));

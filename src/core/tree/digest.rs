@@ -18,6 +18,35 @@ use crate::ids::Zxid;
 pub const HISTORY_INTERVAL: i64 = 128;
 /// The number of samples kept. A new one replaces the oldest (`DataTree.DIGEST_LOG_LIMIT`).
 pub const HISTORY_MAX: usize = 1024;
+/// The bytes of a stat that a digest covers.
+const STAT_LEN: usize = 60;
+
+/// A sum of znode digests, in two variants. Apache hashes a path in the JVM's default charset. Before Java 18, that is
+/// ASCII unless the locale says otherwise, and every other character becomes `?`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Sum {
+    pub(super) utf8: u64,
+    pub(super) ascii: u64,
+}
+
+impl Sum {
+    pub(super) const fn wrapping_add(self, other: Self) -> Self {
+        Self { utf8: self.utf8.wrapping_add(other.utf8), ascii: self.ascii.wrapping_add(other.ascii) }
+    }
+
+    pub(super) const fn wrapping_sub(self, other: Self) -> Self {
+        Self { utf8: self.utf8.wrapping_sub(other.utf8), ascii: self.ascii.wrapping_sub(other.ascii) }
+    }
+}
+
+/// Converts a znode's `digest` to the ASCII variant. A CRC is linear, so the data need not be read again.
+#[cold]
+pub(super) fn to_ascii(digest: u32, path: &str, data_len: usize) -> u32 {
+    let ascii: Vec<_> = path.chars().map(|letter| if letter.is_ascii() { letter as u8 } else { b'?' }).collect();
+    let mut hasher = Hasher::new_with_initial(crc32fast::hash(path.as_bytes()) ^ crc32fast::hash(&ascii));
+    hasher.combine(&Hasher::new_with_initial_len(digest, (data_len + STAT_LEN) as u64));
+    hasher.finalize()
+}
 
 /// Whether a znode is left out of the digest.
 pub(super) fn is_excluded(path: &str) -> bool {
@@ -36,7 +65,7 @@ pub(super) fn prefix_crc(path: &str, data: Option<&[u8]>) -> u32 {
 
 /// Computes a znode's digest from its stat and from `prefix_crc`, the CRC of its path and data.
 pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
-    let mut bytes = [0; 60];
+    let mut bytes = [0; STAT_LEN];
     let (longs, rest) = bytes.split_at_mut(40);
     let numbers = [stat.czxid.0, stat.mzxid.0, stat.pzxid.0, stat.ctime.0, stat.mtime.0];
     for (slot, number) in longs.chunks_exact_mut(8).zip(numbers) {
@@ -116,6 +145,8 @@ mod tests {
         }
         all.extend((-9_i64).to_be_bytes());
         assert_eq!(node_digest(prefix_crc("/a", Some(b"data")), &stat), crc32fast::hash(&all));
+        let digest = |path| node_digest(prefix_crc(path, Some(b"data")), &stat);
+        assert_eq!(to_ascii(digest("/ä/b€"), "/ä/b€", 4), digest("/?/b?"));
         assert_eq!(prefix_crc("/", None), 0, "the root counts as the empty path");
         assert!(is_excluded("/zookeeper/config") && !is_excluded("/zookeeper") && !is_excluded("/zookeeper2"));
     }

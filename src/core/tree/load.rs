@@ -13,6 +13,7 @@ use std::hint::black_box;
 use thiserror::Error;
 
 use super::acl_table::AclId;
+use super::digest::Sum;
 use super::ephemeral_type::OwnerKind;
 use super::map::{AHEAD_MAX, Entry, Leaves, Map, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, quota_subject};
@@ -49,7 +50,7 @@ pub struct Part {
     znodes: Leaves<Znode>,
     /// One entry for each znode except the root.
     children: Vec<Child>,
-    digest: u64,
+    digest: Sum,
     data_size: u64,
     /// For each ACL id: the number of znodes that use it, and the path of one of them. The path goes into the error if
     /// the ACL turns out to be unknown.
@@ -81,7 +82,7 @@ impl Part {
             options: options.node_options(),
             znodes: Leaves::new(options.hash_seed),
             children: Vec::new(),
-            digest: 0,
+            digest: Sum::default(),
             data_size: 0,
             lists: BTreeMap::new(),
             owned: Vec::new(),

@@ -6,6 +6,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
+use super::digest::Sum;
 use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
 use super::quota::way_to;
 use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
@@ -27,7 +28,7 @@ pub struct View {
     /// The number of descendants in each [large](super::subtrees::LARGE) subtree.
     pub(super) large: Map<Descendants>,
     pub(super) zxid: Zxid,
-    pub(super) digest: u64,
+    pub(super) digest: Sum,
     pub(super) data_size: u64,
     pub(super) ephemerals: usize,
     pub(super) session_key: Option<SessionKey>,
@@ -46,7 +47,7 @@ impl View {
             nearly_full: Map::new(),
             large: Map::new(),
             zxid: Zxid::ZERO,
-            digest: 0,
+            digest: Sum::default(),
             data_size: 0,
             ephemerals: 0,
             session_key: None,
@@ -76,7 +77,12 @@ impl View {
 
     /// The sum of all znodes' digests, or zero if digests are disabled.
     pub fn digest(&self) -> u64 {
-        self.digest
+        self.digest.utf8
+    }
+
+    /// Whether a server with this tree may have logged `digest`. That of an Apache server depends on its locale.
+    pub fn has_digest(&self, digest: u64) -> bool {
+        digest == self.digest.utf8 || digest == self.digest.ascii
     }
 
     /// The number of znodes. The root counts twice, as in Apache, which stores it under "" and "/".

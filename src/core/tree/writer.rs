@@ -345,7 +345,7 @@ impl Tree {
         if header.zxid > self.head.zxid {
             self.head.zxid = header.zxid;
         }
-        self.history.note(header.zxid, self.head.digest);
+        self.history.note(header.zxid, self.head.digest.utf8);
         applied
     }
 

@@ -41,22 +41,24 @@ pub struct Znode {
 
 const _: () = assert!(size_of::<Znode>() <= 96);
 
-/// Packs three values into one word: the ACL id (in the low bits), the owner kind, and whether the znode is part of the
-/// digest.
+/// Packs four values into one word: the ACL id (in the low bits), the owner kind, whether the path is ASCII, and whether
+/// the znode is part of the digest.
 #[derive(Clone, Copy, Debug)]
 struct Marks(u32);
 
 impl Marks {
-    const KIND_SHIFT: u32 = 29;
+    const KIND_SHIFT: u32 = 28;
+    const IS_ASCII: u32 = 1 << 30;
     const IS_DIGESTED: u32 = 1 << 31;
     const ACL: u32 = (1 << Self::KIND_SHIFT) - 1;
     const _SPACE: () = assert!(ACL_IDS_MAX <= Self::ACL, "the last value is reserved for the open ACL");
 
-    fn new(acl: AclId, kind: OwnerKind, is_digested: bool) -> Self {
-        // `AclId::OPEN` needs no special case here. It is `u32::MAX`, so the mask turns it into the highest 29-bit
+    fn new(acl: AclId, kind: OwnerKind, is_digested: bool, is_ascii: bool) -> Self {
+        // `AclId::OPEN` needs no special case here. It is `u32::MAX`, so the mask turns it into the highest 28-bit
         // value. No other ACL gets that id.
         let digested = if is_digested { Self::IS_DIGESTED } else { 0 };
-        Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | digested)
+        let ascii = if is_ascii { Self::IS_ASCII } else { 0 };
+        Self(acl.0 & Self::ACL | (kind as u32) << Self::KIND_SHIFT | ascii | digested)
     }
 
     fn acl(self) -> AclId {
@@ -75,6 +77,10 @@ impl Marks {
         }
     }
 
+    fn has_ascii_path(self) -> bool {
+        self.0 & Self::IS_ASCII != 0
+    }
+
     fn is_digested(self) -> bool {
         self.0 & Self::IS_DIGESTED != 0
     }
@@ -90,7 +96,7 @@ impl Znode {
     ) -> Self {
         let is_digested = options.digest_enabled && !digest::is_excluded(&path);
         let kind = OwnerKind::of(stat.ephemeral_owner, options.owners);
-        let marks = Marks::new(acl, kind, is_digested);
+        let marks = Marks::new(acl, kind, is_digested, path.is_ascii());
         let mut znode = Self { path, data, children: Children::default(), stat: stat.into(), marks, prefix_crc: 0 };
         znode.data_changed();
         znode
@@ -136,7 +142,7 @@ impl Znode {
     }
 
     pub(super) fn set_acl(&mut self, acl: AclId) {
-        self.marks = Marks::new(acl, self.kind(), self.marks.is_digested());
+        self.marks = Marks::new(acl, self.kind(), self.marks.is_digested(), self.marks.has_ascii_path());
     }
 
     /// The znode's type, which is derived from its `ephemeralOwner`.
@@ -228,9 +234,15 @@ impl Znode {
     }
 
     /// This znode's contribution to the tree's digest.
-    pub(super) fn digest(&self) -> u64 {
+    pub(super) fn digest(&self) -> digest::Sum {
+        if !self.marks.is_digested() {
+            return digest::Sum::default();
+        }
         // The digest is not cached, because it is cheap: a CRC of 60 bytes, needed only twice per change.
-        if self.marks.is_digested() { digest::node_digest(self.prefix_crc, &self.persisted()).into() } else { 0 }
+        let utf8 = digest::node_digest(self.prefix_crc, &self.persisted());
+        let ascii =
+            if self.marks.has_ascii_path() { utf8 } else { digest::to_ascii(utf8, &self.path, self.data_len()) };
+        digest::Sum { utf8: utf8.into(), ascii: ascii.into() }
     }
 
     fn data_changed(&mut self) {

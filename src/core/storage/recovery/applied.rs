@@ -76,7 +76,7 @@ impl Applied {
         self.transaction_bytes += payload.len() as u64;
         let is_compared = self.tree.options().digest_enabled && record.header.zxid >= self.compares_from;
         let digest = record.digest.filter(|digest| is_compared && digest.version == TxnDigest::VERSION);
-        let matches = digest.map(|digest| digest.tree == self.tree.view().digest());
+        let matches = digest.map(|digest| self.tree.view().has_digest(digest.tree));
         if matches == Some(false) {
             let (count, first) = self.digest_mismatches;
             self.digest_mismatches = (count + 1, first.or(Some(record.header.zxid)));
