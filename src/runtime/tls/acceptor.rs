@@ -67,7 +67,7 @@ struct Loaded {
     keys: Arc<Keys>,
     /// The verifier of client certificates that `config` uses; `None` if clients are not asked for a certificate.
     trust: Option<Arc<Trust>>,
-    expiry: i64,
+    validities: Arc<[(i64, i64)]>,
     protocols: Vec<Protocol>,
 }
 
@@ -131,10 +131,9 @@ pub(super) fn limited_provider(
 }
 
 /// Other certificates of the trust store do not count, because trust stores often keep CAs that nobody uses.
-fn expiry(keys: &Keys, trust: Option<&Trust>) -> i64 {
+fn validities(keys: &Keys, trust: Option<&Trust>) -> Arc<[(i64, i64)]> {
     let own = keys.chains().flatten().flat_map(|certificate| Certificate::parse(certificate));
-    let ends = own.flat_map(|own| [Some(own.valid.1), trust.and_then(|trust| trust.issuer_expiry(&own))]);
-    ends.flatten().min().unwrap_or(i64::MAX)
+    own.flat_map(|own| [Some(own.valid), trust.and_then(|trust| trust.issuer_validity(&own))]).flatten().collect()
 }
 
 impl Acceptor {
@@ -167,12 +166,12 @@ impl Acceptor {
             let trust = Arc::new(trust);
             (builder.with_client_cert_verifier(trust.clone()), Some(trust))
         };
-        let (expiry, keys) = (expiry(&keys, trust.as_deref()), Arc::new(keys));
+        let (validities, keys) = (validities(&keys, trust.as_deref()), Arc::new(keys));
         let mut config = builder.with_cert_resolver(keys.clone());
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let current =
-            Current::new(Loaded { config: Arc::new(config), keys, trust, expiry, protocols: protocols.to_vec() });
+            Current::new(Loaded { config: Arc::new(config), keys, trust, validities, protocols: protocols.to_vec() });
         Ok(Self { current, key_blocks_max: KEY_BLOCKS_MAX })
     }
 
@@ -186,9 +185,9 @@ impl Acceptor {
         self.current.get().keys.chains().map(<[_]>::to_vec).collect()
     }
 
-    /// When the first certificate that the server presents expires, or else its CA in the trust store. In Unix time.
-    pub fn expiry(&self) -> i64 {
-        self.current.get().expiry
+    /// The first and the last second of each certificate that the server presents, and of its CA. In Unix time.
+    pub fn validities(&self) -> Arc<[(i64, i64)]> {
+        self.current.get().validities
     }
 
     /// The keys, the trusted certificates, the protocols and the cipher suites.

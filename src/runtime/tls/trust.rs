@@ -275,9 +275,13 @@ impl Trust {
         path.intermediate_certificates().map(|each| parse(&each.der())).chain([Ok(root.clone())]).collect()
     }
 
-    /// When the last of the trust store's CAs that signed `certificate` expires.
-    pub(super) fn issuer_expiry(&self, certificate: &Certificate) -> Option<i64> {
-        self.issuers.iter().filter(|issuer| certificate.is_signed_by(issuer)).map(|issuer| issuer.valid.1).max()
+    /// The validity of the trust store's CA that signed `certificate` and expires last.
+    pub(super) fn issuer_validity(&self, certificate: &Certificate) -> Option<(i64, i64)> {
+        self.issuers
+            .iter()
+            .filter(|issuer| certificate.is_signed_by(issuer))
+            .map(|issuer| issuer.valid)
+            .max_by_key(|valid| valid.1)
     }
 }
 

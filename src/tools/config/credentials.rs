@@ -9,7 +9,7 @@ use std::{fmt, io};
 
 use rustls::ClientConfig;
 use zoo_core::time::Instant;
-use zoo_runtime::admin::credentials::{CredentialStatus, Credentials, Validity};
+use zoo_runtime::admin::credentials::{CredentialStatus, Credentials};
 use zoo_runtime::client::exchange;
 use zoo_runtime::rt::clock;
 use zoo_runtime::server::options::{Options, PeerOptions};
@@ -128,7 +128,7 @@ impl Credential for PeerLogin {
         };
         let check = || {
             let second = clock::wall().0 / 1000;
-            let ticket = sasl.ticket_lifetime().map(|left| Validity { from: second, until: second + i64::from(left) });
+            let ticket = sasl.ticket_lifetime().map(|left| second + i64::from(left));
             let rejection = sasl.log_in_to_self(own, self.peers.configurations.committed()).err();
             (now, CredentialStatus { ticket, rejection, ..CredentialStatus::default() })
         };

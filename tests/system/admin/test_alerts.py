@@ -100,7 +100,7 @@ CASES = {
         lambda minute: alone(connection_rejected=minute // 11),
         (),
     ),
-    "ZooCertificateExpiresSoon": (*(alone(zoo_certificate_expiry_timestamp_seconds=days * 86400) for days in (13, 15)), ()),
+    "ZooCertificateExpiresSoon": (alone(warning="certificate_expiring"), alone(zoo_certificate_expiry_timestamp_seconds=86400), ()),
     "ZooRevocationListExpiresSoon": (alone(warning="revocation_list_expiring"), alone(), ()),
     "ZooTicketExpiresSoon": (alone(warning="ticket_expiring"), alone(), ()),
     "ZooCredentialsRejected": (alone(warning="credentials_rejected"), alone(), ()),

@@ -155,9 +155,8 @@ fn the_alert_rules_name_every_warning_and_nothing_unknown() {
         let values = crate::admin::dashboard::ALERTS.split(selector).skip(1).filter_map(|rest| rest.split('"').nth(1));
         values.flat_map(|value| value.split('|')).collect()
     };
-    // The rules for these warnings read the figures themselves, so that they can name the follower or the port.
-    let by_figure = [Warning::FollowerLagging, Warning::CertificateExpiring].map(Warning::name);
-    let mut warnings = [named("{warning="), by_figure.to_vec()].concat();
+    // The rule for this warning reads the figure itself, so that it can name the follower.
+    let mut warnings = [named("{warning="), vec![Warning::FollowerLagging.name()]].concat();
     warnings.sort_unstable();
     let mut all = Warning::ALL.map(Warning::name);
     all.sort_unstable();

@@ -109,11 +109,11 @@ fn of_credentials(ports: &[(&'static str, CredentialStatus)]) -> [Family; 3] {
     };
     [
         gauge("zoo_certificate_expiry_timestamp_seconds", "When the certificate of a TLS port or its CA expires.")
-            .by("port", deadlines(|status| status.certificate)),
+            .by("port", deadlines(|status| status.certificates.iter().map(|it| it.until).min())),
         gauge("zoo_revocation_list_expiry_timestamp_seconds", "When the first revocation list of a TLS port expires.")
             .by("port", deadlines(|status| Some(status.list?.until))),
         gauge("zoo_ticket_expiry_timestamp_seconds", "When the Kerberos ticket expires, if no keytab renews it.")
-            .by("port", deadlines(|status| Some(status.ticket?.until))),
+            .by("port", deadlines(|status| status.ticket)),
     ]
 }
 

@@ -98,7 +98,7 @@ impl Credential for Reloader {
         let list = trust.as_ref().and_then(|trust| trust.first_list_to_expire(&acceptor.own_chains()));
         CredentialStatus {
             is_list_lost: self.lists.as_ref().is_some_and(|lists| lists.is_lost(&acceptor.own_chains(), now)),
-            certificate: Some(acceptor.expiry()),
+            certificates: acceptor.validities().iter().map(|&(from, until)| Validity { from, until }).collect(),
             list: list.map(|(from, until)| Validity { from, until }),
             ticket: None,
             rejection,
