@@ -81,7 +81,8 @@ impl Lineage {
         self.terms.iter().find(|term| term.epoch == epoch)
     }
 
-    fn id(&self, epoch: Epoch) -> Option<u64> {
+    /// The id of `epoch`, if its leader gave it one.
+    pub fn id(&self, epoch: Epoch) -> Option<u64> {
         self.term(epoch).map(|term| term.id).filter(|id| *id != NO_ID)
     }
 
@@ -94,6 +95,28 @@ impl Lineage {
     pub fn contains(&self, zxid: Zxid) -> bool {
         zxid > Zxid::ZERO
             && self.term(zxid.epoch()).is_some_and(|term| term.id != NO_ID && zxid.counter() <= term.records)
+    }
+
+    /// Whether `id` is that of one of the epochs, or the origin.
+    pub fn lists(&self, id: u64) -> bool {
+        id != NO_ID && (id == self.origin.0 || self.terms.iter().any(|term| term.id == id))
+    }
+
+    /// Whether the committed record `zxid`, whose epoch has the id `id`, belongs to this history. `None` if the lineage
+    /// cannot tell. The last epoch must be established, and may still grow. Another id proves nothing, because archives
+    /// of earlier builds have the origin in its place.
+    pub fn includes(&self, zxid: Zxid, id: u64) -> Option<bool> {
+        let (first, last) = self.terms.first().zip(self.terms.last())?;
+        let is_closed = zxid.epoch() < last.epoch;
+        match self.term(zxid.epoch()) {
+            Some(term) if term.id == NO_ID => None,
+            Some(term) if is_closed && term.records < zxid.counter() => Some(false),
+            Some(term) => (term.id == id).then_some(true),
+            None => {
+                let begins_with_restore = self.origin.is_restored() && first.id == self.origin.0;
+                (is_closed && (self.covers(zxid.epoch()) || begins_with_restore)).then_some(false)
+            }
+        }
     }
 
     /// The lineage of the history that ends at `position`. A learner saves its leader's lineage before it has the

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use zoo_core::ids::{Epoch, HistoryId, Zxid};
+use zoo_core::ids::{HistoryId, Zxid};
 use zoo_core::storage::archive::{
     self, ArchiveError, Archiver, Committed, MemoryStore, Mode, Source, Target, Timeline,
 };
@@ -27,13 +27,14 @@ pub struct Archive {
     archivers: BTreeMap<usize, Thread>,
     /// While there are faults, no server reaches the store until this time.
     away_until: u64,
+    /// Whether a member's lineage has lacked earlier epochs, as under an Apache leader. It may then be unable to prove
+    /// that the timeline is its own. "Timelines" in the backup guide says so.
+    lacks_ids: bool,
 }
 
 struct Thread {
     life: Life,
     archiver: Archiver,
-    /// The timelines that the server's earlier processes have continued.
-    former: Vec<u64>,
     committed: Option<Committed>,
 }
 
@@ -45,13 +46,9 @@ impl Archive {
             random,
             archivers: BTreeMap::new(),
             away_until: 0,
+            lacks_ids: false,
         })
     }
-}
-
-/// Without an origin, a leap of the epoch looks like a restore. A member that has never met the archive then refuses it.
-fn has_leapt(own: Committed) -> bool {
-    own.origin == HistoryId::UNKNOWN && own.zxid.epoch().0 >= Epoch::RESTORE_LEAP
 }
 
 impl World {
@@ -65,23 +62,24 @@ impl World {
         if archive.archivers.get(&server).is_none_or(|thread| thread.life != own.life) {
             let defaults = archive::Options::new(Mode::Continuous { keep: None }, !self.plan.is_ensemble());
             let options = archive::Options { interval: INTERVAL, object_len: 4000, log_len_min: 8000, ..defaults };
-            let mut former = archive.archivers.get(&server).map_or_else(Vec::new, |thread| thread.former.clone());
-            former.extend(archive.archivers.get(&server).and_then(|thread| thread.archiver.status().timeline_id));
-            let archiver = Archiver::new(options, former.clone(), archive.random.next_u64());
-            archive.archivers.insert(server, Thread { life: own.life, archiver, former, committed: None });
+            let memory = archive.archivers.get(&server).map(|thread| thread.archiver.memory().clone());
+            let archiver = Archiver::new(options, memory.unwrap_or_default(), archive.random.next_u64());
+            archive.archivers.insert(server, Thread { life: own.life, archiver, committed: None });
         }
         let thread = archive.archivers.get_mut(&server).expect("it was just inserted");
-        thread.committed = process.replica.committed().or(thread.committed);
+        thread.committed = process.replica.committed().or_else(|| thread.committed.take());
+        archive.lacks_ids |= self.plan.is_ensemble()
+            && thread.committed.as_ref().is_some_and(|it| it.lineage.origin() == HistoryId::UNKNOWN);
         if self.is_faulty && self.now < archive.away_until {
             return;
         }
         let (mut log, mut snapshots) = (process.disk.clone(), process.disk.clone());
-        let source = Source { log: &mut log, snapshots: &mut snapshots, committed: thread.committed };
+        let source = Source { log: &mut log, snapshots: &mut snapshots, committed: thread.committed.clone() };
         let now = own.clock.now(self.now);
         if let Err(error) = thread.archiver.step(&archive.store, source, now.instant, now.wall) {
             let is_possible = match error {
                 ArchiveError::Source(_) | ArchiveError::Unproven(_) => true,
-                ArchiveError::Foreign => !self.plan.interventions.is_empty() || thread.committed.is_some_and(has_leapt),
+                ArchiveError::Foreign => !self.plan.interventions.is_empty(),
                 _ => false,
             };
             self.trace(|| format!("server {server} cannot archive: {error}"));
@@ -110,7 +108,7 @@ impl World {
         }
         let is_refused =
             |status: &archive::Status| matches!(status.error, Some(ArchiveError::Foreign | ArchiveError::Unproven(_)));
-        let may_be_refused = !self.plan.interventions.is_empty() || self.plan.is_ensemble() && !self.has_origin();
+        let may_be_refused = !self.plan.interventions.is_empty() || self.lacks_ids();
         let verdict = match complete(self) {
             Some(timeline) => self.compare_archive(timeline, last).map_err(|problem| format!("the archive: {problem}")),
             None if may_be_refused && statuses(self).iter().all(is_refused) => Ok(()),
@@ -139,11 +137,8 @@ impl World {
         is_requested
     }
 
-    /// Without an origin, an archiver may lack the proof that the archive is its own, and takes a leap of the epoch for a
-    /// restore. "Timelines" in the backup guide says so.
-    fn has_origin(&self) -> bool {
-        let mut threads = self.archive.iter().flat_map(|archive| archive.archivers.values());
-        threads.any(|thread| thread.committed.is_some_and(|committed| committed.origin != HistoryId::UNKNOWN))
+    fn lacks_ids(&self) -> bool {
+        self.archive.as_ref().is_some_and(|archive| archive.lacks_ids)
     }
 
     fn compare_archive(&mut self, number: u32, last: Zxid) -> Result<(), Box<dyn std::error::Error>> {
@@ -155,9 +150,8 @@ impl World {
         {
             return Err(problem.into());
         }
-        let seems_restored = !self.has_origin() && last.epoch().0 >= Epoch::RESTORE_LEAP;
-        let is_one_history = self.plan.interventions.is_empty() && self.ledger.timeline.forks == 0 && !seems_restored;
-        if is_one_history && archive::timelines(store)? != [1] {
+        let is_one_history = self.plan.interventions.is_empty() && self.ledger.timeline.forks == 0;
+        if is_one_history && !self.lacks_ids() && archive::timelines(store)? != [1] {
             return Err("one history has several timelines".into());
         }
         let timeline = Timeline::read(store, number)?;

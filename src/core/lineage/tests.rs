@@ -153,3 +153,14 @@ fn a_long_lineage_keeps_its_origin_and_fits_into_a_block() {
         assert_eq!(learner.lineage.compare(learner.position, learner.shown, &data.sent()), expected);
     }
 }
+
+#[test]
+fn an_epoch_id_shows_whether_a_record_belongs_to_the_history() {
+    let imported = Data::plain(2, zxid(2, 9)).then(3, 3, 5).then(5, 5, 1).lineage;
+    let includes = |epoch, counter, id: u64| imported.includes(zxid(epoch, counter), id << 8 | 1);
+    assert_eq!([includes(3, 5, 3), includes(5, 99, 5)], [Some(true); 2]);
+    assert_eq!([includes(3, 6, 3), includes(4, 1, 4)], [Some(false); 2], "the original has gone on without this copy");
+    assert_eq!([includes(1, 1, 1), includes(5, 1, 7), includes(6, 1, 6), imported.includes(zxid(2, 9), 0)], [None; 4]);
+    let restored = Data::restored(1, zxid(9, 7)).then(10, 1, 0).lineage;
+    assert_eq!([8, 9].map(|epoch| restored.includes(zxid(epoch, 7), restored.origin().0)), [Some(false), Some(true)]);
+}

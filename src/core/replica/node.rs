@@ -11,7 +11,7 @@ use super::message::{Condition, QueryKind, ReplicaReport, ServingState, ShardBat
 use super::queries;
 use super::standalone::Standalone;
 use super::transfer::{Transfer, TransferRefused};
-use crate::ids::{HistoryId, Zxid};
+use crate::ids::Zxid;
 use crate::metrics::Metrics;
 use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
@@ -237,9 +237,9 @@ impl Replica {
     /// then be uncommitted.
     pub fn committed(&self) -> Option<Committed> {
         let zxid = self.common.published().zxid().min(self.common.log_durable());
-        let origin = self.member().map_or(HistoryId::UNKNOWN, Member::origin);
+        let lineage = self.member().map(Member::lineage).unwrap_or_default();
         let is_serving = !matches!(self.serving_state(), ServingState::Looking | ServingState::ReadOnly);
-        is_serving.then_some(Committed { zxid, origin })
+        is_serving.then_some(Committed { zxid, lineage })
     }
 
     /// What a member had committed when it last stopped serving. `None` while it serves.

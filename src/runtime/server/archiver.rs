@@ -13,7 +13,7 @@ use std::{io, thread};
 use flume::{Receiver, RecvTimeoutError, Sender};
 use zoo_core::ids::Zxid;
 use zoo_core::replica::Replica;
-use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Source, Status};
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mark, Source, Status};
 use zoo_core::storage::core::{Command, Hold, LogCore};
 use zoo_core::time::Instant;
 
@@ -72,7 +72,7 @@ impl Exchange {
     /// Only the last meeting waits for the lock, because the archiver's low priority can make that long.
     pub(super) fn meet_replica(&self, replica: &mut Replica, is_last: bool) {
         if let Some(mut shared) = if is_last { self.committed.lock().ok() } else { self.committed.try_lock().ok() } {
-            *shared = replica.committed().or(*shared);
+            *shared = replica.committed().or_else(|| shared.take());
             if let Some((shared, earlier)) = shared.as_mut().zip(replica.committed_earlier()) {
                 shared.zxid = shared.zxid.max(earlier);
             }
@@ -83,7 +83,7 @@ impl Exchange {
     }
 
     fn committed(&self) -> Option<Committed> {
-        *self.committed.lock().unwrap_or_else(PoisonError::into_inner)
+        self.committed.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The log thread's side.
@@ -111,7 +111,7 @@ pub(super) struct ArchiverThread {
 impl ArchiverThread {
     pub(super) fn spawn(exchange: Arc<Exchange>, inspector: Inspector) -> io::Result<Self> {
         let ((flush, flushes), (end, ended)) = (flume::bounded(1), flume::bounded(1));
-        let mut runner = Runner { exchange, inspector, started: clock::now(), panics: 0, logged: None };
+        let mut runner = Runner { exchange, inspector, started: clock::now(), panics: 0, logged: None, saved: None };
         runner.publish(&Status::default());
         let thread = limits::spawn_thread(THREAD_NAME, None, move || {
             limits::lower_priority();
@@ -144,6 +144,8 @@ struct Runner {
     panics: u64,
     /// The problem that was logged last, and when.
     logged: Option<(&'static str, Instant)>,
+    /// The mark in `zoo-1.archived`.
+    saved: Option<Mark>,
 }
 
 impl Runner {
@@ -163,8 +165,9 @@ impl Runner {
     }
 
     fn archive(&mut self, flushes: &Receiver<()>) -> bool {
-        let former = archived::timelines(&self.exchange.snapshot_folder);
-        let mut archiver = Archiver::new(self.exchange.options.archiver, former, process::random());
+        let memory = archived::recall(&self.exchange.snapshot_folder, &self.exchange.options.address);
+        self.saved = memory.mark;
+        let mut archiver = Archiver::new(self.exchange.options.archiver, memory, process::random());
         loop {
             match flushes.recv_timeout(archiver.due().since(clock::now())) {
                 Err(RecvTimeoutError::Timeout) => self.step(&mut archiver),
@@ -176,18 +179,30 @@ impl Runner {
         let Some(committed) = self.exchange.committed().filter(|committed| committed.zxid > Zxid::ZERO) else {
             return true;
         };
-        archiver.has_archived(committed.zxid)
+        let is_complete = archiver.has_archived(committed.zxid)
             || (0..FLUSH_ROUNDS).any(|_| {
                 archiver.begin_stop();
                 while archiver.due() == Instant(0) && !flushes.is_disconnected() {
                     self.step(&mut archiver);
                 }
                 archiver.has_archived(committed.zxid)
-            })
+            });
+        self.save_mark(archiver.memory().mark);
+        is_complete
+    }
+
+    fn save_mark(&mut self, mark: Option<Mark>) {
+        if std::mem::replace(&mut self.saved, mark) != mark
+            && let Some(mark) = mark
+            && let Err(error) =
+                archived::save_mark(&self.exchange.snapshot_folder, &self.exchange.options.address, mark)
+        {
+            tracing::warn!(target: "backup", %error, "cannot save the timeline's id; after a restore, use --new-timeline");
+        }
     }
 
     fn step(&mut self, archiver: &mut Archiver) {
-        let (exchange, timeline) = (&*self.exchange, archiver.status().timeline_id);
+        let exchange = &*self.exchange;
         let mut log = ReadOnlyFolder::uncached(&exchange.log_folder);
         let mut snapshots = ReadOnlyFolder::uncached(&exchange.snapshot_folder);
         let source = Source { log: &mut log, snapshots: &mut snapshots, committed: exchange.committed() };
@@ -195,13 +210,13 @@ impl Runner {
         let _ = archiver.step(&*exchange.options.store, source, clock::now(), clock::wall());
         exchange.wants_snapshot.fetch_or(archiver.take_snapshot_request(), Ordering::Relaxed);
         let status = archiver.status();
-        if let Some(id) = status.timeline_id.filter(|&id| timeline != Some(id))
-            && let Err(error) = archived::note(&exchange.snapshot_folder, id)
-        {
-            tracing::warn!(target: "backup", %error, "cannot save the timeline's id; after a restore, use --new-timeline");
-        }
         exchange.needs_after.store(status.needs_after().0, Ordering::Relaxed);
         exchange.needs_snapshot.store(status.needs_snapshot.map_or(-1, |zxid| zxid.0), Ordering::Relaxed);
+        // While the store works, the log has the transaction that proves the timeline, so the links need not be saved.
+        let (mark, ids) = (archiver.memory().mark, |mark: Mark| (mark.timeline, mark.log_id));
+        if !status.is_checked || mark.map(ids) != self.saved.map(ids) {
+            self.save_mark(mark);
+        }
         self.publish(status);
     }
 

@@ -186,6 +186,8 @@ impl Options {
 pub struct BackupOptions {
     /// The place of the archive.
     pub store: Arc<dyn storage::archive::Store>,
+    /// Its address (`zoo.backup.store`).
+    pub address: String,
     /// Options of the state machine.
     pub archiver: storage::archive::Options,
     /// The most log that stays on disk only because it is not archived, in bytes (`zoo.backup.hold`).

@@ -39,7 +39,12 @@ pub(super) fn read(
     });
     let mut archiver = archive::Options::new(Mode::Continuous { keep }, stays_alone);
     archiver.interval = duration(&settings.get(INTERVAL), Duration::from_millis(100), "such as 10s")?;
-    options.backup = Some(BackupOptions { store: location.open(), archiver, hold_bytes: size(&settings.get(HOLD))? });
+    options.backup = Some(BackupOptions {
+        store: location.open(),
+        address: location.to_string(),
+        archiver,
+        hold_bytes: size(&settings.get(HOLD))?,
+    });
     Ok(Some(location))
 }
 

@@ -24,8 +24,12 @@ def backup(*arguments, code=0, environment=None, **options):
     return done.stdout + done.stderr
 
 
-def timelines(store, **options):
-    return [json.loads(line) for line in backup("list", store, "--json", **options).splitlines()]
+def timelines(store, environment=None):
+    done = zoo_server("backup", "list", str(store), "--json", env=os.environ | (environment or {}))
+    found = [json.loads(line) for line in done.stdout.splitlines()]
+    has_gap = any(len(each["spans"]) > 1 or not each["spans"][0]["from"] for each in found)
+    assert done.returncode == int(has_gap), done
+    return found
 
 
 def spans(store, **options):

@@ -30,6 +30,17 @@ def test_create_backs_up_a_running_and_a_stopped_server(start_server, tmp_path):
     damaged = sorted(store.glob("1/log/*"))[-1]
     damaged.write_bytes(damaged.read_bytes()[:-1])
     assert f"1/log/{damaged.name} is damaged" in backup("verify", store, code=1)
+    assert f"1/log/{damaged.name} is damaged" in backup("list", store, code=1)
+
+
+def test_create_continues_its_timeline_after_the_log_was_purged(start_server, tmp_path):
+    server = start_server({"snapCount": 2, "preAllocSize": 64})
+    write(server)
+    backup("create", server.config_file, "--to", tmp_path)
+    client, segment = Client(server), Path(server.data_folder, "zoo-1", "log.0000000000000001")
+    wait_for("the log is purged", lambda: client.set("/", bytes(MIB - 1000)) and not segment.exists())
+    assert "timeline 1 reaches" in backup("create", server.config_file, "--to", f"{tmp_path}/")
+    assert "has a gap" in backup("list", tmp_path, code=1) and "has a gap" in backup("verify", tmp_path)
 
 
 def test_bad_input_gets_an_error_and_changes_nothing(start_server, tmp_path):
@@ -161,7 +172,7 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
         assert 0 < wait_for("the figure shows the hold", lambda: figure(server, "held_bytes")) <= 40 * MIB
     wait_archived(server, last)
     wait_for("the gap is reported", lambda: figure(server, "gaps") == 1 and "the archive has a gap" in server.log())
-    assert len(spans(store)) == 2 and "gap:" in backup("list", store)
+    assert len(spans(store)) == 2 and "gap:" in backup("list", store, code=1)
     backup("verify", store)
 
 

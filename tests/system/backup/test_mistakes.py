@@ -162,6 +162,35 @@ def test_an_archive_of_b9780fb1_is_restored_and_continued(new_server, tmp_path):
     assert len(timelines(tmp_path)) == 2
 
 
+def test_a_member_of_f0258915_continues_its_archive(new_ensemble, new_server, tmp_path):
+    """The sample has an archive whose links carry the origin instead of epoch ids, and the data of its only member."""
+    subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, "tests/data/archive-f0258915.tar.gz")], cwd=tmp_path, check=True)
+    store, restored = tmp_path / "archive", new_server()
+    restore(store, restored)
+    restored.start()
+    assert len(Client(restored).children("/app")) == 30
+    ensemble = new_ensemble(["zoo"], config=archiving(store) | {"standaloneEnabled": "false"})
+    shutil.copytree(tmp_path / "data", ensemble[1].data_folder, dirs_exist_ok=True)
+    ensemble.start()
+    wait_archived(ensemble[1], last := write(ensemble[1]))
+    assert len(timelines(store)) == 1 and spans(store) == [(0, last)] and not is_warned(ensemble[1])
+    backup("verify", store)
+
+
+def test_a_server_misses_its_archive_only_where_it_was(start_server, tmp_path):
+    server = start_server(archiving(tmp_path / "first"))
+    wait_archived(server, write(server))
+    server.stop()
+    server.keys |= archiving(tmp_path / "second")
+    server.start()
+    wait_archived(server, write(server))
+    assert not is_warned(server)
+    server.stop()
+    shutil.rmtree(tmp_path / "second")
+    server.start()
+    wait_for("the loss is reported", lambda: is_warned(server) and "server's archive is gone" in server.log())
+
+
 def test_purge_warns_that_it_ignores_the_archive(start_server, tmp_path):
     server = start_server(archiving(tmp_path) | {"snapCount": 10, "autopurge.purgeInterval": 0})
     wait_for("four snapshots", lambda: write(server, 12) and len(data_files(server.data_folder, "snapshot.")) >= 4)

@@ -24,7 +24,8 @@ use super::role::Role;
 use super::stats::Stats;
 use super::{events, transitions, trust};
 use crate::election::{self, Election};
-use crate::ids::{HistoryId, SessionId, Zxid};
+use crate::ids::{SessionId, Zxid};
+use crate::lineage::Lineage;
 use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
@@ -432,8 +433,8 @@ impl Member {
         self.disk.committed()
     }
 
-    pub(crate) fn origin(&self) -> HistoryId {
-        self.disk.epochs().lineage.origin()
+    pub(crate) fn lineage(&self) -> Lineage {
+        self.disk.epochs().lineage.clone()
     }
 
     pub(crate) fn report(&self, common: &Common) -> EnsembleReport {

@@ -1,25 +1,20 @@
 //! Decides which timeline a server's history continues.
 //!
-//! Zxids do not identify a history, and neither does an origin. Standalone servers and Apache leaders have no origin,
-//! and a restored copy of the files keeps its origin but uses zxids again. So the transactions decide: the server and
-//! the timeline must have the same one at the end of the shorter of the two.
+//! Zxids do not identify a history, because a copy of the files uses them again. A server continues a timeline only with
+//! a proof that one of the two is a prefix of the other. The first of these that applies decides:
 //!
-//! That transaction may be gone, for example after a long outage of the store. Weaker evidence then shows whether the two
-//! are *related*: the origin, the id of the log, or an earlier comparison.
+//! 1. Both have a transaction at the end of the shorter one.
+//! 2. The server's lineage knows the epoch of the timeline's end. Standalone servers and Apache leaders give no ids.
+//! 3. The timeline still ends where the server has [left it](Mark), or where the server's log began.
 //!
-//! | Transactions | Related | Result |
-//! |---|---|---|
-//! | equal | | The server continues the timeline. |
-//! | cannot be compared | yes | The same, with a gap if its log does not reach back. |
-//! | differ | yes | A copy of the files was restored. The server begins a timeline. |
-//! | differ | no, but the server was restored from that timeline, or has continued it before a restore | The server begins a timeline. |
-//! | differ, or cannot be compared | no | An error: the archive is foreign, or may be. |
+//! Without a proof, the server neither counts on the timeline, nor adds to it, nor removes from it. It begins another one
+//! if it is *related* to the archive: it shares an ancestor with a timeline. Otherwise the archive is foreign, or may be.
 
 use super::error::ArchiveError;
-use super::source::{Committed, Local, Lookup, Source};
+use super::source::{Local, Lookup, Source};
 use super::store::Store;
 use super::timeline::{Root, Timeline};
-use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::ids::{Epoch, Zxid};
 
 /// How a server's history compares to a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,52 +22,75 @@ pub(super) enum Comparison {
     /// One is a prefix of the other.
     Equal,
     Differs,
-    /// The server's last transaction has a lower zxid than the timeline's, but a later time. The timeline does not cover
-    /// it. The histories differ, unless a member lags and the clocks of two leaders disagree.
-    Later,
     Unknown,
 }
 
-/// What an archiver remembers of its earlier comparisons.
-#[derive(Clone, Copy, Default)]
-pub(super) struct Memory<'a> {
-    /// The id of the last timeline that the server has continued.
-    pub(super) timeline: Option<u64>,
-    /// See [`Archiver::new`](super::Archiver::new).
-    pub(super) former: &'a [u64],
-    /// Whether the server is known not to lag: it is alone, or has committed more and is still [`Comparison::Later`].
-    pub(super) is_current: bool,
+/// Where a server has left its timeline in one store.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Mark {
+    /// The [id](Timeline::id) of the timeline.
+    pub timeline: u64,
+    /// Its number.
+    pub number: u32,
+    /// The id of the server's log. Another log may have another history.
+    pub log_id: u64,
+    /// The CRCs of links within that log's history, or 0: the last one that the server has seen, and the one that it has
+    /// sent since, which the store may have taken without a response.
+    pub links: [u32; 2],
+}
+
+impl Mark {
+    /// The mark of a server whose history has just compared as equal.
+    pub(super) fn of(timeline: &Timeline, local: &Local<'_>) -> Self {
+        let seen = if local.committed.zxid >= timeline.end().zxid { timeline.tip.crc } else { 0 };
+        Self { timeline: timeline.id(), number: timeline.number, log_id: local.log_id, links: [seen, 0] }
+    }
+
+    pub(super) fn is_at_end_of(self, timeline: &Timeline) -> bool {
+        self.timeline == timeline.id() && self.links.contains(&timeline.tip.crc)
+    }
+}
+
+/// What a server remembers of its archives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Memory {
+    /// The ids of the timelines that the server has continued, or was restored from, in any store. After a restore, nothing
+    /// else tells its own archive from another ensemble's.
+    pub timelines: Vec<u64>,
+    /// Its mark in this store.
+    pub mark: Option<Mark>,
 }
 
 pub(super) fn compare(
     store: &dyn Store,
     timeline: &Timeline,
     local: &mut Local<'_>,
+    mark: Option<Mark>,
 ) -> Result<Comparison, ArchiveError> {
-    let (tip, own) = (timeline.tip, local.committed);
-    if tip.last.zxid == Zxid::ZERO && local.reach == Zxid::ZERO {
+    let (tip, own) = (timeline.tip, local.committed.zxid);
+    if tip.last.zxid == Zxid::ZERO {
         return Ok(Comparison::Equal);
     }
-    let is_behind = own.zxid < tip.last.zxid;
-    let ours = local.look_up(own.zxid.min(tip.last.zxid))?;
+    let is_behind = own < tip.last.zxid;
+    let ours = local.look_up(own.min(tip.last.zxid))?;
     let theirs = match tip.fingerprint {
-        _ if is_behind => look_up(store, timeline, own.zxid)?,
+        _ if is_behind => look_up(store, timeline, own)?,
         Some(fingerprint) => Lookup::Found(tip.last, fingerprint),
         None => Lookup::Unknown,
     };
-    if ours != Lookup::Unknown && theirs != Lookup::Unknown {
-        return Ok(if ours == theirs { Comparison::Equal } else { Comparison::Differs });
+    let by_transaction = (ours != Lookup::Unknown && theirs != Lookup::Unknown).then_some(ours == theirs);
+    if let Some(is_equal) = by_transaction.or_else(|| local.committed.includes(tip.last.zxid, tip.epoch_id)) {
+        return Ok(if is_equal { Comparison::Equal } else { Comparison::Differs });
     }
-    if own.origin.contradicts(tip.origin) || is_restored_since(end_of(timeline), own) {
-        return Ok(Comparison::Differs);
-    }
-    let is_later = is_behind && matches!(ours, Lookup::Found(stamp, _) if stamp.time > tip.last.time);
-    Ok(if is_later { Comparison::Later } else { Comparison::Unknown })
+    let is_marked = !is_behind && mark.is_some_and(|it| it.is_at_end_of(timeline) && local.has_written(it.log_id));
+    Ok(if is_marked || local.began_at(tip.writer, tip.last.zxid) { Comparison::Equal } else { Comparison::Unknown })
 }
 
 fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup, ArchiveError> {
     let mut found = Lookup::Unknown;
-    if zxid > timeline.first_zxid() && zxid.counter() > 0 {
+    // The oldest log object may have records from before the oldest snapshot. Their states cannot be restored.
+    let is_removed = timeline.first_zxid() > timeline.start.before && timeline.snapshots.first() > Some(&zxid);
+    if !is_removed && zxid > timeline.first_zxid() && zxid.counter() > 0 {
         timeline.records(store, Zxid(zxid.0 - 1), &mut |first, payload| {
             found = Lookup::of(zxid, first, payload);
             false
@@ -81,22 +99,13 @@ fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup,
     Ok(found)
 }
 
-const fn end_of(timeline: &Timeline) -> Committed {
-    Committed { zxid: timeline.tip.last.zxid, origin: timeline.tip.origin }
-}
-
-/// Whether a restore lies between the timeline and the server's history. Without an origin, only the epoch shows that.
-fn is_restored_since(archived: Committed, own: Committed) -> bool {
-    let leap = own.zxid.epoch().0.saturating_sub(archived.zxid.epoch().0);
-    let has_same_origin = own.origin != HistoryId::UNKNOWN && own.origin == archived.origin;
-    !has_same_origin && (own.origin.is_restored() || leap >= Epoch::RESTORE_LEAP)
-}
-
-fn is_related(timeline: &Timeline, local: &mut Local<'_>, known: Option<u64>) -> bool {
-    let origin = local.committed.origin;
+fn is_related(timeline: &Timeline, local: &mut Local<'_>, memory: &Memory) -> bool {
+    // The memory outlives the data. A server that has begun again with an empty tree must not become the newest backup.
+    let may_be_restored = local.committed.zxid.epoch().0 >= Epoch::RESTORE_LEAP;
     let links = [timeline.start, timeline.tip];
-    known == Some(timeline.id())
-        || links.iter().any(|it| origin != HistoryId::UNKNOWN && it.origin == origin || local.has_written(it.writer))
+    may_be_restored && memory.timelines.contains(&timeline.id())
+        || memory.mark.is_some_and(|it| it.timeline == timeline.id() && local.has_written(it.log_id))
+        || links.iter().any(|it| local.committed.lineage.lists(it.epoch_id) || local.has_written(it.writer))
 }
 
 /// The ids of the timelines that have the history in `source`, or are related to it. It writes nothing.
@@ -108,7 +117,8 @@ pub fn own_timelines(store: &dyn Store, source: Source<'_>) -> Result<Vec<u64>, 
     let mut local = Local::open(source.log, source.snapshots, source.committed.unwrap_or_default(), &mut hint)?;
     for number in Root::read(store)?.timelines {
         let own = Timeline::read(store, number).and_then(|it| {
-            let is_own = is_related(&it, &mut local, None) || compare(store, &it, &mut local)? == Comparison::Equal;
+            let is_own = is_related(&it, &mut local, &Memory::default())
+                || compare(store, &it, &mut local, None)? == Comparison::Equal;
             Ok(is_own.then_some(it.id()))
         });
         ids.extend(own.or_else(|error| if error.is_damage() { Ok(None) } else { Err(error) })?);
@@ -119,62 +129,44 @@ pub fn own_timelines(store: &dyn Store, source: Source<'_>) -> Result<Vec<u64>, 
 /// Returns the timeline that the server continues, or `None` if it must begin one.
 ///
 /// Another ensemble may have begun a later timeline, such as a restored copy for tests. So all timelines are examined.
+/// Another member may yet make a timeline comparable. The server waits for that if the timeline ends after `waits_after`.
 pub(super) fn choose(
     store: &dyn Store,
     root: &Root,
     local: &mut Local<'_>,
-    memory: Memory<'_>,
+    memory: &Memory,
+    waits_after: Zxid,
 ) -> Result<Option<Timeline>, ArchiveError> {
-    let (mut has_branched, mut doubt) = (false, None);
+    let (mut may_begin, mut damage, mut unproven) = (root.timelines.is_empty(), None, None);
     for (age, &number) in root.timelines.iter().rev().enumerate() {
-        let compared = Timeline::read(store, number).and_then(|it| Ok((compare(store, &it, local)?, it)));
+        let compared = Timeline::read(store, number).and_then(|it| Ok((compare(store, &it, local, memory.mark)?, it)));
         let (comparison, timeline) = match compared {
             Err(error) if error.is_damage() => {
-                doubt = doubt.or_else(|| (age == 0).then_some(error));
+                damage = damage.or_else(|| (age == 0).then_some(error));
                 continue;
             }
             compared => compared?,
         };
-        let is_related = is_related(&timeline, local, memory.timeline);
-        if comparison == Comparison::Later && !memory.is_current {
-            return Err(ArchiveError::Unproven(timeline.end().zxid));
+        if comparison == Comparison::Equal {
+            let Some(error) = &timeline.damage else { return Ok(Some(timeline)) };
+            tracing::error!(target: "backup", %error, "cannot continue a damaged timeline, beginning a new one");
+            return Ok(None);
         }
-        let continues =
-            comparison == Comparison::Equal || comparison == Comparison::Unknown && is_related && !has_branched;
-        match &timeline.damage {
-            None if continues => return Ok(Some(timeline)),
-            Some(error) if continues => {
-                tracing::error!(target: "backup", %error, "cannot continue a damaged timeline, beginning a new one");
-                return Ok(None);
-            }
-            _ if is_related => has_branched = true,
-            _ if memory.former.contains(&timeline.id()) && is_restored_since(end_of(&timeline), local.committed) => {
-                has_branched = true;
-            }
-            _ if comparison == Comparison::Unknown && age == 0 => {
-                doubt = Some(ArchiveError::Unproven(timeline.end().zxid))
-            }
-            _ => {}
-        }
-    }
-    match doubt {
+        let is_related = is_related(&timeline, local, memory);
+        may_begin |= is_related;
         // The newest timeline may be the one that another member has just begun for this history.
-        Some(error) => Err(error),
-        None if has_branched || root.timelines.is_empty() => Ok(None),
-        None => Err(ArchiveError::Foreign),
+        if comparison == Comparison::Unknown && (is_related || age == 0) {
+            unproven = unproven.max(Some(timeline.end().zxid));
+        }
     }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Seed 4000436: a peer may raise the epoch by more than a restore does.
-    #[test]
-    fn a_leap_of_the_epoch_shows_a_restore_only_without_a_common_origin() {
-        let at = |epoch, origin| Committed { zxid: Zxid::new(Epoch(epoch), 1), origin: HistoryId(origin) };
-        assert!(!is_restored_since(at(1, 3), at(1 + Epoch::RESTORE_LEAP, 3)));
-        assert!(is_restored_since(at(1, 0), at(1 + Epoch::RESTORE_LEAP, 0)));
-        assert!(!is_restored_since(at(1, 0), at(Epoch::RESTORE_LEAP, 0)));
+    match (damage, unproven) {
+        (Some(error), _) => Err(error),
+        (_, Some(end)) if !may_begin || end > waits_after => Err(ArchiveError::Unproven(end)),
+        (_, Some(end)) => {
+            tracing::warn!(target: "backup", last_zxid = %end, "cannot compare this history with the archive's, beginning a new timeline");
+            Ok(None)
+        }
+        _ if may_begin => Ok(None),
+        _ => Err(ArchiveError::Foreign),
     }
 }

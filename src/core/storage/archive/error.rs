@@ -40,7 +40,7 @@ pub enum ArchiveError {
     #[error("the archive no longer restores {0}, because it has lost objects or awaits a snapshot")]
     Lost(Zxid),
     /// The timeline with this number is gone, although the server was writing it.
-    #[error("timeline {0} has vanished from the store, and with it all earlier states")]
+    #[error("this server's archive is gone: timeline {0} has vanished from the store, and with it all earlier states")]
     Vanished(u32),
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]
@@ -56,7 +56,7 @@ pub enum ArchiveError {
     Foreign,
     /// The server and the archive have no transaction in common that they could compare.
     #[error(
-        "cannot tell whether the archive belongs to this ensemble: it ends at {0}, which is not in this server's log"
+        "cannot tell whether the archive belongs to another ensemble: it ends at {0}, which is not in this server's log"
     )]
     Unproven(Zxid),
     /// Two members could overwrite each other's objects.
@@ -88,7 +88,7 @@ impl ArchiveError {
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
             Self::Later(_) => "a later release has written the archive",
-            Self::Vanished(_) => "the archive has lost its history",
+            Self::Vanished(_) => "the earlier archive is gone; the store may not be mounted",
             Self::Lost(_) => "the archive no longer restores the newest state",
             Self::OutOfReach(_) | Self::UnclearTime(_) | Self::Ambiguous(..) => "the archive does not cover the target",
             Self::Foreign => "the archive belongs to another ensemble",

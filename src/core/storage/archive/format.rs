@@ -31,7 +31,7 @@
 use bytes::Bytes;
 
 use super::compressor::Compressor;
-use crate::ids::{HistoryId, Zxid};
+use crate::ids::Zxid;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
 use crate::time::WallTime;
 use crate::wire::jute::Reader;
@@ -204,8 +204,8 @@ pub(super) struct Link {
     pub(super) previous: u32,
     /// The id of the writer's log.
     pub(super) writer: u64,
-    /// The origin in the writer's lineage.
-    pub(super) origin: HistoryId,
+    /// The id of the epoch of `last` in the writer's lineage, or 0. Earlier builds wrote the lineage's origin here.
+    pub(super) epoch_id: u64,
     pub(super) written: WallTime,
     /// The CRC of the header. `seal` sets it.
     pub(super) crc: u32,
@@ -226,7 +226,7 @@ impl Link {
             self.fingerprint.map_or(0, |fingerprint| fingerprint.0.into()),
             self.previous.into(),
             self.writer,
-            self.origin.0,
+            self.epoch_id,
             self.written.0.cast_unsigned(),
         ];
         let object = seal(self.kind, self.timeline, fields, body);
@@ -237,7 +237,7 @@ impl Link {
     /// Decodes the header at the start of `object`.
     pub(super) fn decode(object: &[u8]) -> Result<Self, &'static str> {
         let Header { kind, timeline, fields, crc } = header(object)?;
-        let [before, last, time, fingerprint, previous, writer, origin, written] = fields;
+        let [before, last, time, fingerprint, previous, writer, epoch_id, written] = fields;
         let (before, last) = (Zxid(before.cast_signed()), stamp(last, time));
         let is_valid = match kind {
             Kind::Start => before == last.zxid,
@@ -248,8 +248,8 @@ impl Link {
             return Err("it is not a part of a log");
         }
         let fingerprint = (fingerprint != 0).then_some(Fingerprint(fingerprint as u32));
-        let (previous, origin, written) = (previous as u32, HistoryId(origin), WallTime(written.cast_signed()));
-        Ok(Self { kind, timeline, before, last, fingerprint, previous, writer, origin, written, crc })
+        let (previous, written) = (previous as u32, WallTime(written.cast_signed()));
+        Ok(Self { kind, timeline, before, last, fingerprint, previous, writer, epoch_id, written, crc })
     }
 
     /// Checks that `body` has exactly the records that this header announces.

@@ -34,8 +34,8 @@ mod times;
 mod upload;
 mod verify;
 
-pub use archiver::{Archiver, Mode, Options, Status};
-pub use attach::own_timelines;
+pub use archiver::{Archiver, Mode, Options, Status, spot_check};
+pub use attach::{Mark, Memory, own_timelines};
 pub use error::ArchiveError;
 pub use format::Stamp;
 pub use load::{Loaded, Target, load};

@@ -1,7 +1,8 @@
 //! Reads the committed part of a server's own log and snapshots. The server may be writing and purging meanwhile.
 
 use super::format::{Fingerprint, Stamp};
-use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::ids::{Epoch, Zxid};
+use crate::lineage::Lineage;
 use crate::storage::disk::Disk;
 use crate::storage::epochs::{self, Epochs};
 use crate::storage::error::StorageError;
@@ -10,18 +11,36 @@ use crate::storage::log::{LogIndex, Position};
 use crate::storage::salvage;
 use crate::storage::snapshot::{SnapshotReader, snapshot_name, snapshot_zxid};
 use crate::time::WallTime;
+use crate::wire::quorum::StateSummary;
 use crate::wire::trust::Trust;
 
 /// How much of a server's history may be archived.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Committed {
     /// Everything up to here is committed, and is in the server's own files.
     pub zxid: Zxid,
-    /// The origin in the server's lineage. That of a standalone server is unknown.
-    pub origin: HistoryId,
+    /// The server's lineage. Its last epoch is established. That of a standalone server is empty.
+    pub lineage: Lineage,
 }
 
 impl Committed {
+    /// The history up to `zxid` of a member that has saved `lineage`, whose later epochs may not be established.
+    pub fn up_to(zxid: Zxid, lineage: &Lineage) -> Self {
+        Self { zxid, lineage: lineage.up_to(StateSummary { current: zxid.epoch(), last: zxid }) }
+    }
+
+    /// The id of the epoch of `zxid`, or 0.
+    pub(super) fn epoch_id(&self, zxid: Zxid) -> u64 {
+        self.lineage.id(zxid.epoch()).unwrap_or(0)
+    }
+
+    /// See [`Lineage::includes`].
+    pub(super) fn includes(&self, zxid: Zxid, epoch_id: u64) -> Option<bool> {
+        // A member may have committed in a later epoch since it told its lineage.
+        let is_current = self.lineage.end()?.epoch() >= self.zxid.epoch();
+        self.lineage.includes(zxid, epoch_id).filter(|_| is_current)
+    }
+
     /// What a member's epoch files prove about its history, which ends at `end`. Also returns its trust state.
     ///
     /// # Errors
@@ -30,7 +49,7 @@ impl Committed {
         let Epochs { lineage, committed, trust, .. } = epochs::read(snapshots, end)?.epochs;
         // Only a standalone server writes in epoch 0, and it needs no quorum.
         let shown = if end.epoch() == Epoch(0) { end } else { committed };
-        Ok((Self { zxid: lineage.known_committed(end, shown), origin: lineage.origin() }, trust))
+        Ok((Self { zxid: lineage.known_committed(end, shown), ..Self::up_to(end, &lineage) }, trust))
     }
 }
 
@@ -108,6 +127,18 @@ impl<'a> Local<'a> {
     /// Whether this server has written the log with this id. A repair gives its log a new one.
     pub(super) fn has_written(&mut self, log_id: u64) -> bool {
         log_id == self.log_id || salvage::former_log_id(self.log) == Some(log_id)
+    }
+
+    /// Whether this is the log with this id, and it began with the state at `zxid`. So did every copy of it.
+    pub(super) fn began_at(&self, log_id: u64, zxid: Zxid) -> bool {
+        let chain = Position::start(log_id, zxid).chain;
+        (self.log_id, self.reach) == (log_id, zxid)
+            && self
+                .index
+                .segments
+                .first()
+                .map(|first| first.header.previous)
+                .is_none_or(|at| (at.zxid, at.chain) == (zxid, chain))
     }
 
     /// Passes the committed records after `after` to `take`, until that returns `false`. The log must reach `after`.

@@ -3,6 +3,7 @@
 mod audit;
 mod busy;
 mod clocks;
+mod clones;
 mod damage;
 mod histories;
 mod retention;
@@ -17,6 +18,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::ids::{HistoryId, Zxid};
+use crate::lineage::Lineage;
 use crate::storage::sim_disk::SimDisk;
 use crate::storage::{DurableTree, DurableTreeOptions, core, recovery};
 use crate::time::{Instant, WallTime};
@@ -28,6 +30,7 @@ const FOREVER: Mode = Mode::Continuous { keep: None };
 struct Server {
     disk: SimDisk,
     tree: DurableTree,
+    /// Also the id of its only epoch.
     origin: HistoryId,
     archiver: Archiver,
     /// Milliseconds on both clocks. A write takes one, and a round takes an interval.
@@ -39,11 +42,15 @@ struct Server {
 }
 
 fn archiver(mode: Mode, is_alone: bool, seed: u64) -> Archiver {
-    Archiver::new(options(mode, is_alone), Vec::new(), seed)
+    Archiver::new(options(mode, is_alone), Memory::default(), seed)
 }
 
 const fn options(mode: Mode, is_alone: bool) -> Options {
     Options { interval: INTERVAL, object_len: 2000, log_len_min: 6000, mode, is_alone }
+}
+
+fn log_options() -> core::Options {
+    core::Options { segment_len: 64 << 10, record_len_max: 6000, snapshots_retained: 2, ..core::Options::default() }
 }
 
 impl Server {
@@ -57,14 +64,18 @@ impl Server {
 
     fn over(disk: SimDisk, log_id: u64, now_ms: i64) -> Self {
         let clock = Arc::new(AtomicI64::new(now_ms));
-        let (segment_len, record_len_max, snapshots_retained) = (64 << 10, 6000, 2);
-        let core = core::Options { segment_len, record_len_max, snapshots_retained, ..core::Options::default() };
-        let options = DurableTreeOptions { core, snapshot_every: 0, ..DurableTreeOptions::new(log_id) };
+        let options = DurableTreeOptions { core: log_options(), snapshot_every: 0, ..DurableTreeOptions::new(log_id) };
         let ticks = clock.clone();
         let tick = Box::new(move || WallTime(ticks.fetch_add(1, Ordering::Relaxed) + 1));
         let tree = DurableTree::over(Box::new(disk.clone()), options, tick).expect("valid files");
         let archiver = archiver(FOREVER, true, log_id ^ now_ms.cast_unsigned());
         Self { disk, tree, origin: HistoryId::UNKNOWN, archiver, clock, skew_ms: 0, states: BTreeMap::new() }
+    }
+
+    /// Replaces the archiver with one that has only its saved memory.
+    fn restart(&mut self, mode: Mode, is_alone: bool) {
+        let (memory, seed) = (self.archiver.memory().clone(), self.now().0.cast_unsigned());
+        self.archiver = Archiver::new(options(mode, is_alone), memory, seed);
     }
 
     fn now(&self) -> WallTime {
@@ -103,7 +114,7 @@ impl Server {
     }
 
     fn step_up_to(&mut self, store: &dyn Store, zxid: Zxid) -> Result<(), ArchiveError> {
-        let committed = Some(Committed { zxid, origin: self.origin });
+        let committed = Some(Committed { zxid, lineage: Lineage::beginning(self.origin, zxid) });
         let source = Source { log: &mut self.disk.clone(), snapshots: &mut self.disk.clone(), committed };
         let now = self.now();
         self.archiver.step(store, source, Instant(1000 * now.0.cast_unsigned()), WallTime(now.0 + self.skew_ms))
@@ -313,7 +324,7 @@ fn uncommitted_records_and_snapshots_stay_out() {
     for zxid in [None, Some(Zxid(5))] {
         let mut archiver = archiver(Mode::Once, true, 1);
         while archiver.due() == Instant(0) {
-            let committed = zxid.map(|zxid| Committed { zxid, origin: HistoryId::UNKNOWN });
+            let committed = zxid.map(|zxid| Committed { zxid, ..Committed::default() });
             let source = Source { log: &mut server.disk.clone(), snapshots: &mut server.disk.clone(), committed };
             archiver.step(&store, source, Instant(1), server.now()).unwrap();
         }

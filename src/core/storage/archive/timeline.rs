@@ -289,9 +289,16 @@ impl Timeline {
         self.tip.last
     }
 
-    /// The problem of the newest log object, if its header is damaged.
-    pub const fn damage(&self) -> Option<&ArchiveError> {
-        self.damage.as_ref()
+    /// The log object that must follow the last one, because a snapshot lies beyond it.
+    pub(super) fn lost_end(&self) -> Option<ArchiveError> {
+        let end = self.end().zxid;
+        let is_lost = self.damage.is_none() && self.snapshots.last().is_some_and(|&zxid| zxid > end);
+        is_lost.then(|| ArchiveError::Missing { object: log_name(self.number, end) })
+    }
+
+    /// Whether this timeline was still written after `later` began, as an original is beside its copy.
+    pub fn has_outlived_start_of(&self, later: &Self) -> bool {
+        later.start.previous != self.tip.crc && self.tip.written > later.start.written
     }
 
     /// The zxids of the snapshots, in ascending order.

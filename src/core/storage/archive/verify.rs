@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::chain::{Chain, LogObject};
 use super::error::ArchiveError;
-use super::format::{Kind, log_name, manifest_name, manifest_names, start_name, start_names};
+use super::format::{Kind, manifest_name, manifest_names, start_name, start_names};
 use super::snapshot;
 use super::store::Store;
 use super::timeline::{Timeline, check_marker, timelines};
@@ -108,8 +108,9 @@ impl Verified {
     /// Checks that the snapshots and the log cover each other.
     fn check_snapshots(&mut self, store: &dyn Store, timeline: &Timeline, is_last: bool) -> Result<(), ArchiveError> {
         let (number, end) = (timeline.number, timeline.end().zxid);
-        if timeline.damage.is_none() && timeline.snapshots.last().is_some_and(|&zxid| zxid > end) {
-            self.problems.push(ArchiveError::Missing { object: log_name(number, end) });
+        self.problems.extend(timeline.lost_end());
+        for pair in timeline.ranges().windows(2) {
+            self.notes.push(format!("timeline {number} has a gap from {} to {}", pair[0].end(), pair[1].start()));
         }
         for range in timeline.ranges() {
             let (first, last) = (*range.start(), *range.end());

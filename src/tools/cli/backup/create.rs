@@ -26,7 +26,7 @@ use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::command::connect::ConnectArgs;
-use crate::command::logging::print_text;
+use crate::command::logging::{print_error, print_text};
 use crate::command::progress::ProgressLine;
 use crate::config;
 use crate::store::Location;
@@ -80,10 +80,11 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let (committed, end) = find_committed(args, &options)?;
     hold()?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
-    let status = write(&store, mode, &options, &mut folders, committed).map_err(|error| failure(&store, &error))?;
+    let status = write(&store, mode, &options, &mut folders, &committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
-    // The backup is complete without this, and the folder may be read-only.
-    let _ = status.timeline_id.map(|id| archived::note(&options.snapshot_folder, id));
+    if let Some(problem) = &status.error {
+        print_error(format_args!("zoo-server: warning: {problem}; {}", problem.advice()));
+    }
     let written = mebibytes(status.written_bytes);
     print_text(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
     if end > committed.zxid.max(last.zxid) {
@@ -113,7 +114,7 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
         Some(zxid) => zxid,
         None => archive::end_of_files(&mut log, &mut snapshots).map_err(unreadable)?,
     };
-    let (mut committed, mut trust) = (Committed { zxid: end, origin: Default::default() }, Trust::Complete);
+    let (mut committed, mut trust) = (Committed { zxid: end, ..Committed::default() }, Trust::Complete);
     if options.ensemble.is_some() {
         (committed, trust) = Committed::of_member(&mut snapshots, end).map_err(unreadable)?;
         committed.zxid = shown.map_or(committed.zxid, |shown| shown.min(end));
@@ -128,7 +129,8 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
             "check dataDir and dataLogDir, or start the server",
         ));
     }
-    Ok((committed, if shown.is_some() { committed.zxid } else { end }))
+    let end = if shown.is_some() { committed.zxid } else { end };
+    Ok((committed, end))
 }
 
 /// The port alone would not show whose files these are.
@@ -158,20 +160,22 @@ fn write(
     mode: Mode,
     options: &Options,
     [log, snapshots]: &mut [ReadOnlyFolder; 2],
-    committed: Committed,
+    committed: &Committed,
 ) -> Result<Status, ArchiveError> {
     let how = archive::Options { interval: ROUND_PAUSE, ..archive::Options::new(mode, options.ensemble.is_none()) };
-    let (store, mut archiver) =
-        (location.open(), Archiver::new(how, archived::timelines(&options.snapshot_folder), process::random()));
+    let (store, address) = (location.open(), location.to_string());
+    let mut archiver = Archiver::new(how, archived::recall(&options.snapshot_folder, &address), process::random());
     let (mut line, mut fruitless, mut written) = (ProgressLine::new(), 0, 0);
     loop {
-        let source = Source { log, snapshots, committed: Some(committed) };
+        let source = Source { log, snapshots, committed: Some(committed.clone()) };
         let result = archiver.step(&*store, source, clock::now(), clock::wall());
         let status = archiver.status();
         line.show(|| format!("archiving: {} written", mebibytes(status.written_bytes)));
         if archiver.due() == Instant(0) {
             continue;
         }
+        // The folder may be read-only. Without the mark, a later backup may have to begin a timeline.
+        let _ = archiver.memory().mark.map(|mark| archived::save_mark(&options.snapshot_folder, &address, mark));
         let before = std::mem::replace(&mut written, status.written_bytes);
         fruitless = if written > before { 0 } else { fruitless + 1 };
         match result {

@@ -41,7 +41,7 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
     if numbers.is_empty() && !args.json {
         print_text("the archive has no data yet\n");
     }
-    let mut problems = Vec::new();
+    let (mut problems, mut incomplete) = (Vec::new(), Vec::new());
     for number in numbers {
         match read(&*store, number) {
             Ok((timeline, spans)) => {
@@ -50,13 +50,22 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
                 } else {
                     text(&timeline, &spans)
                 });
-                problems.extend(timeline.damage().cloned());
+                problems.extend(archive::spot_check(&*store, &timeline).unwrap_or_else(|error| vec![error]));
+                if spans.len() > 1 || spans.iter().any(|span| span.from.is_none()) {
+                    incomplete.push(number);
+                }
             }
             Err(error) => problems.push(error),
         }
     }
     problems.iter().for_each(|problem| failure(&args.store, problem).print_error());
-    Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
+    for number in &incomplete {
+        let problem = format!("timeline {number} has a gap: some of its states cannot be restored");
+        let advice =
+            "the other states are not affected; the gap stays until zoo.backup.keep or `backup prune` removes it";
+        Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice)).print_error();
+    }
+    Ok(if problems.is_empty() && incomplete.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 
 fn read(store: &dyn Store, number: u32) -> Result<(Timeline, Vec<Span>), ArchiveError> {

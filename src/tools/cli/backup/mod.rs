@@ -19,7 +19,7 @@ use super::failure::Failure;
 pub(super) enum BackupCommand {
     /// Write one full backup now. The server may be running.
     Create(create::CreateArgs),
-    /// Show an archive's timelines, its gaps, and what can be restored. Exits with 3 if the store holds no archive.
+    /// Show an archive's timelines, its gaps, and what can be restored. Exits with 1 for a gap, and 3 without an archive.
     List(inspect::InspectArgs),
     /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
     Verify(inspect::InspectArgs),

@@ -118,7 +118,7 @@ impl<'a> Recovery<'a> {
             let advice = "choose another survivor, or add --even-in-doubt; nothing was changed";
             return Err(self.refusal(&format!("this member {doubt}"), advice));
         }
-        let committed = Committed { zxid: own, origin: data.epochs.lineage.origin() };
+        let committed = Committed::up_to(own, &data.epochs.lineage);
         let sessions = self.args.sessions.kept(data.sessions);
         let state = State::new(data.tree, sessions, data.epochs.accepted, self.data_dir.limits);
         let state = state.map_err(|error| self.failed(error.into()))?;

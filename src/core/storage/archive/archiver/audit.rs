@@ -15,6 +15,23 @@ use crate::storage::archive::timeline::{Timeline, read};
 const READS_MAX: usize = 16;
 /// An object up to this length is read whole, because that costs no more than its header.
 const WHOLE_LEN_MAX: usize = 64 << 10;
+/// A spot check does the work of this many rounds. In S3, that takes a few seconds.
+const SPOT_CHECK_ROUNDS: usize = 8;
+
+/// The damage that shows in a timeline's listing and in its newest objects.
+///
+/// # Errors
+/// If the store fails.
+pub fn spot_check(store: &dyn Store, timeline: &Timeline) -> Result<Vec<ArchiveError>, ArchiveError> {
+    let mut audit = Audit::default();
+    for _ in 0..SPOT_CHECK_ROUNDS {
+        audit.try_step(store, timeline)?;
+        if audit.position.is_none() {
+            break;
+        }
+    }
+    Ok(audit.findings.into_values().chain(timeline.lost_end()).collect())
+}
 
 /// A place in a timeline. The order is that of the history.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -15,10 +15,12 @@ mod round;
 use std::time::Duration;
 
 use self::audit::Audit;
+pub use self::audit::spot_check;
 use self::cleaner::Cleaner;
 use self::jobs::Jobs;
 use self::lag::Lag;
-use self::round::{Attachment, Silence};
+use self::round::{Attachment, Doubt, Silence};
+use super::attach::Memory;
 use super::compressor::Compressor;
 use super::error::ArchiveError;
 use super::format::{Fingerprint, Kind, Link, Stamp, log_name, push_record};
@@ -83,8 +85,6 @@ pub struct Status {
     pub complete_at: Option<Instant>,
     /// The number of the server's timeline.
     pub timeline: Option<u32>,
-    /// Its [id](super::Timeline::id).
-    pub timeline_id: Option<u64>,
     /// Its last transaction.
     pub archived: Option<Stamp>,
     /// The first snapshot after its last gap or damage.
@@ -129,9 +129,11 @@ pub struct Archiver {
     attachment: Option<Attachment>,
     /// The id of the last timeline that this server was attached to.
     known: Option<u64>,
-    former: Vec<u64>,
-    /// What was committed when a round last was behind the timeline and could not tell it, unless a later round could.
-    unproven_at: Option<Zxid>,
+    memory: Memory,
+    /// `Some` while the server cannot compare its history with the archive.
+    doubt: Option<Doubt>,
+    /// The number that the next timeline would have got when the server last chose one.
+    next_number: u32,
     /// Whether the store has passed the test of conditional writes.
     is_probed: bool,
     /// Whether the store had its marker when it was last listed, or has it since.
@@ -159,16 +161,16 @@ pub struct Archiver {
 impl Archiver {
     /// `seed` must be random, because the ids of timelines come from it.
     ///
-    /// `former` has the ids of the timelines that this server has continued in earlier runs, or was restored from. After a
-    /// restore, nothing else tells its own archive from another ensemble's.
-    pub fn new(options: Options, former: Vec<u64>, seed: u64) -> Self {
+    /// `memory` is the [memory](Self::memory) of an earlier run. An outdated one is safe, but may cost a new timeline.
+    pub fn new(options: Options, memory: Memory, seed: u64) -> Self {
         Self {
             options,
             random: Random::split_mix(seed),
             attachment: None,
             known: None,
-            former,
-            unproven_at: None,
+            memory,
+            doubt: None,
+            next_number: 0,
             is_probed: false,
             has_marker: false,
             is_stopping: false,
@@ -192,6 +194,11 @@ impl Archiver {
     /// The state after the last step.
     pub const fn status(&self) -> &Status {
         &self.status
+    }
+
+    /// What the server should save for its next run.
+    pub const fn memory(&self) -> &Memory {
+        &self.memory
     }
 
     /// When the next step has work. It is in the past while the archiver is busy.
@@ -237,7 +244,7 @@ impl Archiver {
             return Ok(());
         }
         let mut hint = self.hint.take();
-        let committed = source.committed.unwrap_or_default().zxid;
+        let committed = source.committed.as_ref().map_or(Zxid::ZERO, |committed| committed.zxid);
         let result = self.try_step(store, source, &mut hint, Now { instant, wall });
         self.hint = hint;
         self.update_status(result.as_ref().err(), committed, instant);
@@ -287,11 +294,11 @@ impl Archiver {
         let is_round = now.instant >= self.next_round;
         if is_round {
             self.next_round = now.instant + self.options.interval;
-            source.committed.inspect(|committed| self.lag.note(now.instant, committed.zxid));
+            source.committed.as_ref().inspect(|committed| self.lag.note(now.instant, committed.zxid));
         }
-        let attachment = self.attachment.take();
+        let (attachment, has_served) = (self.attachment.take(), source.committed.is_some());
         let Some(committed) = source.committed.filter(|committed| committed.zxid > Zxid::ZERO) else {
-            return self.check_without_data(store, source.committed.is_some()).map(Ok);
+            return self.check_without_data(store, has_served, now).map(Ok);
         };
         let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
         if self.failed_reads >= FAILED_READS_MAX {
@@ -314,8 +321,9 @@ impl Archiver {
     }
 
     /// There is nothing to archive yet, but the operator should learn of a wrong address or of lost data now.
-    fn check_without_data(&mut self, store: &dyn Store, has_served: bool) -> Result<(), ArchiveError> {
+    fn check_without_data(&mut self, store: &dyn Store, has_served: bool, now: Now) -> Result<(), ArchiveError> {
         if self.read_root(store)?.timelines.is_empty() {
+            self.report_vanished(now);
             self.prepare_to_write(store)?;
         } else if self.options.is_alone && has_served {
             // A member may just have missed the first write.
@@ -377,12 +385,15 @@ impl Archiver {
         };
         self.prepare_to_write(store)?;
         // A member that stops must not take over, or the writer would wait three rounds for it.
-        let (writer, origin) =
-            (if attachment.is_in_charge { local.log_id } else { tip.writer }, local.committed.origin);
+        let writer = if attachment.is_in_charge { local.log_id } else { tip.writer };
+        let epoch_id = local.committed.epoch_id(last.zxid);
         let mut link =
-            Link { kind, before, last, fingerprint, previous: tip.crc, writer, origin, written: now.wall, ..tip };
+            Link { kind, before, last, fingerprint, previous: tip.crc, writer, epoch_id, written: now.wall, ..tip };
         let object = link.seal_with(body);
         let len = object.len() as u64;
+        if let Some(mark) = &mut self.memory.mark {
+            mark.links = [tip.crc, link.crc];
+        }
         if store.create(&log_name(attachment.timeline.number, before), object)? == Created::Exists {
             // Another member was faster, or the response to an earlier attempt was lost. The next round sees which.
             self.next_round = self.next_round.min(now.instant + PAUSE_MIN);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::audit::Audit;
 use super::{Archiver, Mode, Now, Status};
 use crate::ids::Zxid;
-use crate::storage::archive::attach::{self, Comparison, Memory};
+use crate::storage::archive::attach::{self, Comparison, Mark, Memory};
 use crate::storage::archive::error::ArchiveError;
 use crate::storage::archive::format::{
     HEADER_LEN, Kind, Link, MARKER, MARKER_NAME, Manifest, Stamp, log_name, manifest_names, start_name, start_names,
@@ -42,8 +42,6 @@ pub(super) struct Attachment {
     pub(super) newest_snapshot: Option<Manifest>,
     /// When to list the archive again. Retention may have removed objects that the chain would lead through.
     pub(super) expires: Instant,
-    /// The number that the next timeline would get.
-    next_number: u32,
 }
 
 impl Attachment {
@@ -58,7 +56,7 @@ impl Attachment {
     }
 
     pub(super) fn report(&self, status: &mut Status) {
-        (status.timeline, status.timeline_id) = (Some(self.timeline.number), Some(self.timeline.id()));
+        status.timeline = Some(self.timeline.number);
         status.archived = Some(self.timeline.end());
         status.first_snapshot = self.first_snapshot;
         status.newest_snapshot = self.newest_snapshot.map(|manifest| manifest.stamp);
@@ -66,23 +64,27 @@ impl Attachment {
     }
 
     /// Catches up with the other writers. Returns `false` if the timeline must be chosen again.
-    fn refresh(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Instant) -> Result<bool, ArchiveError> {
+    fn refresh(
+        &mut self,
+        store: &dyn Store,
+        local: &mut Local<'_>,
+        mark: Option<Mark>,
+        now: Instant,
+    ) -> Result<bool, ArchiveError> {
         let committed = local.committed.zxid;
         // A member catches up within a round. If it commits and stays behind, it may be a restored copy.
         let is_suspect = committed < self.timeline.end().zxid && committed != self.verified;
-        if is_suspect || now >= self.expires {
-            return Ok(false);
-        }
-        if !self.is_there(store)? || store.read(&start_name(self.next_number), HEADER_LEN)?.is_some() {
+        if is_suspect || now >= self.expires || !self.is_there(store)? {
             return Ok(false);
         }
         self.timeline.follow(store)?;
         let end = self.timeline.end().zxid;
-        if self.verified < end && end <= committed {
-            if attach::compare(store, &self.timeline, local)? == Comparison::Differs {
+        if end <= committed {
+            let is_known = mark.is_some_and(|mark| mark.is_at_end_of(&self.timeline));
+            if !is_known && attach::compare(store, &self.timeline, local, None)? != Comparison::Equal {
                 return Ok(false);
             }
-            self.verified = end;
+            self.verified = self.verified.max(end);
         }
         Ok(true)
     }
@@ -122,6 +124,15 @@ pub(super) struct Silence {
     rounds: u32,
 }
 
+/// The rounds in a row in which a member could not compare its history with the archive.
+#[derive(Clone, Copy)]
+pub(super) struct Doubt {
+    /// What was committed in the last one.
+    committed: Zxid,
+    /// Since when the member commits nevertheless. If the timeline is its ensemble's, such a record soon appears there.
+    commits_since: Option<Instant>,
+}
+
 impl Archiver {
     /// Returns `None` if the server cannot tell yet which timeline it continues.
     pub(super) fn round(
@@ -132,7 +143,8 @@ impl Archiver {
         now: Now,
     ) -> Result<Option<Attachment>, ArchiveError> {
         if let Some(old) = &mut attachment
-            && !old.refresh(store, local, now.instant)?
+            && (store.read(&start_name(self.next_number), HEADER_LEN)?.is_some()
+                || !old.refresh(store, local, self.memory.mark, now.instant)?)
         {
             attachment = None;
         }
@@ -142,6 +154,7 @@ impl Archiver {
             }
             attachment => attachment?,
         };
+        self.memory.mark = Some(Mark::of(&attachment.timeline, local));
         self.inspect(store, &mut attachment)?;
         self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
@@ -151,6 +164,10 @@ impl Archiver {
             self.failed_reads = 0;
         }
         let rounds = self.count_silence(at, is_lacking);
+        // The writer may be silent because it has moved to a later timeline, which this member could not compare yet.
+        if rounds == TAKEOVER_ROUNDS - 1 && attachment.timeline.number + 1 < self.next_number {
+            attachment.expires = Instant(0);
+        }
         // A member that is behind has nothing to write, and its comparison does not cover the timeline's end.
         let is_current = committed >= tip.last.zxid;
         attachment.is_in_charge =
@@ -165,7 +182,7 @@ impl Archiver {
     /// Whether another member may soon write what proves that the archive is this ensemble's: a record to compare, or
     /// the timeline of a restore that only that member has seen.
     fn may_become_known(&self, error: &ArchiveError, local: &Local<'_>) -> bool {
-        let is_restored = *error == ArchiveError::Foreign && local.committed.origin.is_restored();
+        let is_restored = *error == ArchiveError::Foreign && local.committed.lineage.origin().is_restored();
         !self.is_urgent() && (is_restored || matches!(error, ArchiveError::Unproven(_)))
     }
 
@@ -219,20 +236,68 @@ impl Archiver {
         Root::read(store).inspect(|root| self.has_marker = root.has_marker)
     }
 
+    /// Reports the loss of the timeline that this server has left in this store, if any.
+    pub(super) fn report_vanished(&mut self, now: Now) {
+        let until = now.instant + VANISHED_INTERVALS * self.options.interval;
+        self.vanished = self.memory.mark.map(|mark| (mark.number, until));
+    }
+
+    /// Returns the timeline that the server continues, or `None` if it must begin one.
+    fn choose(
+        &mut self,
+        store: &dyn Store,
+        root: &Root,
+        local: &mut Local<'_>,
+        now: Now,
+    ) -> Result<Option<Timeline>, ArchiveError> {
+        let (committed, doubt) = (local.committed.zxid, self.doubt.take());
+        let commits = doubt.is_some_and(|doubt| doubt.committed < committed);
+        let commits_since = doubt.and_then(|doubt| doubt.commits_since).or_else(|| commits.then_some(now.instant));
+        let has_waited = commits_since.is_some_and(|at| now.instant.since(at) >= GAP_ROUNDS * self.options.interval);
+        let waits_after = match self.options.mode {
+            Mode::NewTimeline if self.known.is_none() => return Ok(None),
+            _ if self.options.is_alone || commits && has_waited => Zxid::MAX,
+            Mode::Continuous { .. } => Zxid::ZERO,
+            // A member that is merely behind must not become the newest backup.
+            Mode::Once | Mode::NewTimeline => committed,
+        };
+        let chosen = attach::choose(store, root, local, &self.memory, waits_after);
+        self.doubt = matches!(chosen, Err(ArchiveError::Unproven(_))).then_some(Doubt { committed, commits_since });
+        chosen
+    }
+
+    /// Checks that the store still has the server's last timeline, before the server goes on with `chosen`.
+    fn check_for_loss(&mut self, root: &Root, chosen: Option<&Timeline>, now: Now) {
+        let is_server = matches!(self.options.mode, Mode::Continuous { .. });
+        match (self.memory.mark, chosen) {
+            (Some(mark), None) if !root.timelines.contains(&mark.number) => self.report_vanished(now),
+            (Some(mark), Some(chosen)) if chosen.id() != mark.timeline => {
+                if chosen.number >= mark.number && self.memory.timelines.contains(&chosen.id()) {
+                    // The store is mounted again.
+                    self.vanished = None;
+                } else if chosen.number == mark.number || root.timelines.last() < Some(&mark.number) {
+                    // Another member has already begun again in the empty store.
+                    self.report_vanished(now);
+                }
+            }
+            (None, None) if is_server && root.timelines.is_empty() && !self.memory.timelines.is_empty() => {
+                tracing::warn!(
+                    target: "backup",
+                    "the store is empty, but this server has used an archive before; unless the store is new, that archive is \
+                     gone: check that it is mounted"
+                )
+            }
+            _ => {}
+        }
+    }
+
     fn attach(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Now) -> Result<Attachment, ArchiveError> {
         let root = self.read_root(store)?;
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
-        if let Some(number) = self.status.timeline.filter(|number| !root.timelines.contains(number)) {
-            self.vanished = Some((number, now.instant + VANISHED_INTERVALS * self.options.interval));
-        }
-        let is_forced = self.options.mode == Mode::NewTimeline && self.known.is_none();
-        let committed = local.committed.zxid;
-        let is_current = self.is_urgent() || self.unproven_at.is_some_and(|before| before < committed);
-        let memory = Memory { timeline: self.known, former: &self.former, is_current };
-        let chosen = if is_forced { Ok(None) } else { attach::choose(store, &root, local, memory) };
-        self.unproven_at = matches!(chosen, Err(ArchiveError::Unproven(end)) if committed < end).then_some(committed);
-        let timeline = match chosen? {
+        let chosen = self.choose(store, &root, local, now)?;
+        self.check_for_loss(&root, chosen.as_ref(), now);
+        let timeline = match chosen {
             Some(timeline) => timeline,
             None => {
                 let timeline = self.begin_timeline(store, local, next_number, root.timelines.last().copied(), now)?;
@@ -240,6 +305,10 @@ impl Archiver {
                 timeline
             }
         };
+        self.memory.mark = Some(Mark::of(&timeline, local));
+        if !self.memory.timelines.contains(&timeline.id()) {
+            self.memory.timelines.push(timeline.id());
+        }
         if self.known.replace(timeline.id()) != Some(timeline.id()) {
             tracing::info!(target: "backup", timeline = timeline.number, last_zxid = %timeline.end().zxid, "archiving");
         }
@@ -247,6 +316,10 @@ impl Archiver {
             Mode::Continuous { keep: Some(keep) } => RENEWAL.min(keep / 4),
             _ => RENEWAL,
         };
+        // A timeline that has just begun may be this history's, and have no record to compare yet.
+        let has_new_rival =
+            std::mem::replace(&mut self.next_number, next_number) != next_number && timeline.number + 1 < next_number;
+        let lifetime = if has_new_rival { renewal.min(TAKEOVER_ROUNDS * self.options.interval) } else { renewal };
         let mut attachment = Attachment {
             log_id: local.log_id,
             verified: timeline.end().zxid.min(local.committed.zxid),
@@ -255,8 +328,7 @@ impl Archiver {
             goal: None,
             first_snapshot: None,
             newest_snapshot: None,
-            expires: now.instant + renewal,
-            next_number,
+            expires: now.instant + lifetime,
         };
         self.audit.adopt(&attachment.timeline);
         attachment.read_snapshots(store, &self.audit)?;
@@ -277,19 +349,19 @@ impl Archiver {
         self.prepare_to_write(store)?;
         let before = self.jobs.base(local)?;
         let (last, fingerprint) = local.describe(before, now.wall)?;
-        let (timeline, writer, origin) = (self.random.next_u64(), local.log_id, local.committed.origin);
+        let (timeline, writer, epoch_id) = (self.random.next_u64(), local.log_id, local.committed.epoch_id(before));
         let previous = match predecessor.map(|predecessor| Timeline::read(store, predecessor)) {
             Some(Ok(predecessor)) => predecessor.tip.crc,
             Some(Err(error)) if !error.is_damage() => return Err(error),
             _ => 0,
         };
         let (kind, written) = (Kind::Start, now.wall);
-        let mut start = Link { kind, timeline, before, last, fingerprint, previous, writer, origin, written, crc: 0 };
+        let mut start = Link { kind, timeline, before, last, fingerprint, previous, writer, epoch_id, written, crc: 0 };
         if store.create(&start_name(number), start.seal())? == Created::New {
             return Ok(Timeline::new(number, start));
         }
         let root = Root { has_marker: true, timelines: vec![number], folders: Vec::new() };
-        match attach::choose(store, &root, local, Memory::default()) {
+        match attach::choose(store, &root, local, &Memory::default(), Zxid::ZERO) {
             Ok(Some(timeline)) => Ok(timeline),
             // The next round examines the whole archive again.
             Ok(None) | Err(ArchiveError::Foreign | ArchiveError::Missing { .. }) => Err(ArchiveError::Unproven(before)),

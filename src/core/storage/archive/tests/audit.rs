@@ -89,6 +89,32 @@ fn a_vanished_archive_is_reported_until_it_is_back() {
 }
 
 #[test]
+fn every_member_that_starts_beside_an_empty_store_misses_its_archive() {
+    let (store, unmounted, mut members) = (MemoryStore::default(), MemoryStore::default(), [1, 2].map(Server::member));
+    for (store, error) in [(&store, None), (&unmounted, Some(ArchiveError::Vanished(1))), (&store, None)] {
+        for member in &mut members {
+            member.restart(FOREVER, false);
+            member.write(3);
+            member.round(store);
+            assert_eq!(member.archiver.status().error, error);
+        }
+    }
+}
+
+#[test]
+fn a_spot_check_finds_lost_data() {
+    let whole = MemoryStore::default();
+    archived_server(&whole);
+    let found = |store: &MemoryStore| spot_check(store, &Timeline::read(store, 1).unwrap()).unwrap();
+    assert_eq!(found(&whole), []);
+    for name in [names(&whole, "/log/"), names(&whole, "/part/")].concat() {
+        let store = whole.copy();
+        store.objects().remove(&name);
+        assert_eq!(found(&store).is_empty(), check(&store).problems.is_empty(), "{name}");
+    }
+}
+
+#[test]
 fn an_empty_server_reports_an_archive_with_data() {
     let store = MemoryStore::default();
     archived_server(&store);

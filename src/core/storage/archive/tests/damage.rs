@@ -31,7 +31,7 @@ fn variants(object: &Bytes, others: impl Iterator<Item = Bytes>) -> Vec<(String,
 fn small_archive(log_id: u64) -> (MemoryStore, Server) {
     let (store, mut server) = (MemoryStore::default(), Server::standalone(log_id));
     for round in 0..3 {
-        server.archiver = archiver(Mode::Once, true, log_id);
+        server.archiver = Archiver::new(options(Mode::Once, true), server.archiver.memory().clone(), log_id);
         if round == 2 {
             server.outrun_log();
         } else {

@@ -1,6 +1,8 @@
 //! Foreign ensembles, restored ones, and restored copies of the files.
 
 use super::*;
+use crate::ids::Epoch;
+use crate::storage::timeline::{Limits, Plan, Replaced, State, install};
 
 /// A server on a copy of these files, an hour after `original`.
 fn restored_copy(files: BTreeMap<String, Vec<u8>>, original: &Server) -> Server {
@@ -19,14 +21,15 @@ fn a_foreign_history_is_refused_and_changes_nothing() {
         let before = store.objects().clone();
         let mut foreign = Server::over(SimDisk::new(1), 2, own.now().0);
         foreign.origin = HistoryId(origins[1]);
-        // Before the archive's start, within it, at its end, and after it.
-        for count in [5, 10, 5, 5] {
+        foreign.write(5);
+        assert_eq!(foreign.try_round(&store), Err(ArchiveError::Unproven(Zxid(20))));
+        // Within the archive, at its end, and after it.
+        for count in [10, 5, 5] {
             foreign.write(count);
             assert_eq!(foreign.try_round(&store), Err(ArchiveError::Foreign), "{origins:?} at {}", foreign.last());
         }
         foreign.outrun_log();
-        let expected = if origins == [3, 5] { ArchiveError::Foreign } else { ArchiveError::Unproven(Zxid(20)) };
-        assert_eq!(foreign.try_round(&store), Err(expected));
+        assert_eq!(foreign.try_round(&store), Err(ArchiveError::Unproven(Zxid(20))));
         assert!(*store.objects() == before && foreign.archiver.status().complete_at.is_none());
     }
 }
@@ -63,11 +66,13 @@ fn a_copy_from_before_the_archive_is_told_from_a_member_that_lags() {
     original.outrun_log();
     original.round(&store);
     let mut copy = Server { archiver: archiver(FOREVER, false, 2), ..restored_copy(files, &original) };
-    copy.write(1);
-    (0..2).for_each(|_| copy.round(&store));
-    assert!(!copy.is_complete() && timelines(&store) == Ok(vec![1]), "only the time differs, and clocks can be wrong");
-    copy.write(1);
-    copy.round(&store);
+    copy.origin = HistoryId(99);
+    assert!((0..20).map(|_| copy.try_round(&store)).filter(Result::is_err).count() > 10);
+    for _ in 0..7 {
+        assert!(!copy.is_complete() && timelines(&store) == Ok(vec![1]), "it may be a member that is cut off");
+        copy.write(1);
+        let _ = copy.try_round(&store);
+    }
     assert!(copy.is_complete() && timelines(&store) == Ok(vec![1, 2]), "a member would have caught up");
     copy.assert_restores_newest(&store);
 }
@@ -127,9 +132,15 @@ fn two_living_histories_keep_a_timeline_each() {
 
 /// A member that was restored from the timeline with the id `source`.
 fn restored(original: &Server, log_id: u64, source: u64) -> Server {
-    let mut member = Server::over(SimDisk::new(1), log_id, original.now().0);
-    member.origin = HistoryId::UNKNOWN.after_restore(9, true);
-    member.archiver = Archiver::new(options(FOREVER, false), vec![source], log_id);
+    let (mut disk, origin) = (SimDisk::new(1), HistoryId::UNKNOWN.after_restore(9, true));
+    let recovery::Recovered { tree, sessions, log, .. } =
+        recovery::recover(&mut disk, &single_threaded(), &mut |_| {}).unwrap();
+    let state =
+        State::new(tree, sessions, Epoch(0), Limits { request_bytes_max: 1000, session_timeout_max_ms: 1000 }).unwrap();
+    let (plan, old) = (Plan { origin, log_id }, Replaced { log, epochs: None });
+    install(&mut disk, state, plan, &old, (log_options(), 0), &mut || {}).unwrap();
+    let mut member = Server { origin, ..Server::over(disk, log_id, original.now().0) };
+    member.archiver = Archiver::new(options(FOREVER, false), Memory { timelines: vec![source], mark: None }, log_id);
     member.write(3);
     member
 }
@@ -148,7 +159,7 @@ fn an_ensemble_that_was_restored_from_elsewhere_is_refused() {
 fn restored_members_begin_one_timeline_together() {
     let store = MemoryStore::default();
     let original = archived_server(&store);
-    let source = original.archiver.status().timeline_id.unwrap();
+    let source = original.archiver.memory().timelines[0];
     // The last member has joined without a restore, and so has no note of the archive.
     let mut members = [(2, source), (3, source), (4, 0)].map(|(log_id, source)| restored(&original, log_id, source));
     members[2].round(&store);
@@ -168,8 +179,9 @@ fn without_an_origin_the_writer_closes_a_gap_and_the_others_follow() {
         member.round(&store);
         member.outrun_log();
     }
-    // A restart forgets the earlier comparison.
-    members.iter_mut().for_each(|member| member.archiver = archiver(FOREVER, false, 3));
+    members[0].restart(FOREVER, false);
+    // This one has lost its mark.
+    members[1].archiver = archiver(FOREVER, false, 3);
     let [writer, other] = &mut members;
     let results: Vec<_> = (0..4).map(|_| other.try_round(&store)).collect();
     assert_eq!((&results[0], &results[3]), (&Ok(()), &Err(ArchiveError::Unproven(Zxid(3)))));
@@ -202,7 +214,7 @@ fn a_clock_that_was_ahead_does_not_make_an_abandoned_timeline_a_rival() {
     let store = MemoryStore::default();
     let original = archived_server(&store);
     original.clock.store(1_000_000, Ordering::Relaxed);
-    let mut member = restored(&original, 2, original.archiver.status().timeline_id.unwrap());
+    let mut member = restored(&original, 2, original.archiver.memory().timelines[0]);
     member.round(&store);
     member.assert_restores_newest(&store);
     let time = original.states[&Zxid(60)].0;

@@ -1,0 +1,77 @@
+//! A copy of a server's files runs beside the original, with the same store.
+
+use super::*;
+
+/// An archived server, and a copy that keeps little. A member's copy has an epoch id of its own.
+fn original_and_copy(store: &MemoryStore, is_alone: bool) -> [Server; 2] {
+    let mut original = if is_alone { Server::standalone(1) } else { Server::member(1) };
+    original.write(10);
+    original.round(store);
+    let mut copy = Server::over(SimDisk::with_files(original.disk.files()), 1, original.now().0 + 7);
+    copy.origin = if is_alone { HistoryId::UNKNOWN } else { HistoryId(99) };
+    let mode = Mode::Continuous { keep: Some(INTERVAL) };
+    copy.archiver = Archiver::new(options(mode, is_alone), original.archiver.memory().clone(), 2);
+    [original, copy]
+}
+
+/// Writes until the server has archived, and has removed what it may.
+fn work(server: &mut Server, store: &MemoryStore, writes: usize) {
+    for _ in 0..12 {
+        server.write(writes);
+        server.snapshot();
+        let _ = server.try_round(store);
+    }
+    assert!(server.is_complete(), "{:?}", server.archiver.status());
+    server.assert_restores(store, server.archiver.status().timeline, Target::Newest, server.last());
+}
+
+#[test]
+fn a_busier_copy_leaves_the_original_its_timeline() {
+    for (is_alone, can_compare) in [(true, true), (true, false), (false, true), (false, false)] {
+        let store = MemoryStore::default();
+        let [mut original, mut copy] = original_and_copy(&store, is_alone);
+        original.write(1);
+        original.round(&store);
+        let before = names(&store, "1/");
+        if !can_compare {
+            copy.outrun_log();
+        }
+        work(&mut copy, &store, 5);
+        assert_eq!(names(&store, "1/"), before);
+        assert!(Timeline::read(&store, 2).unwrap().first_zxid() > Zxid(30));
+        work(&mut original, &store, 1);
+        assert_eq!(original.archiver.status().timeline, Some(1));
+        assert_eq!(restore(&store, None, Target::Newest).err(), Some(ArchiveError::Ambiguous(1, 2)));
+        assert!(Timeline::read(&store, 1).unwrap().has_outlived_start_of(&Timeline::read(&store, 2).unwrap()));
+    }
+}
+
+#[test]
+fn an_idle_original_notices_that_its_copy_has_removed_its_state() {
+    for is_alone in [true, false] {
+        let store = MemoryStore::default();
+        let [mut original, mut copy] = original_and_copy(&store, is_alone);
+        work(&mut copy, &store, 5);
+        (0..5).for_each(|_| _ = original.try_round(&store));
+        assert_eq!(restore(&store, None, Target::Zxid(original.last())).is_ok(), is_alone);
+        assert_eq!((original.is_complete(), original.archiver.status().error.is_none()), (is_alone, is_alone));
+        work(&mut original, &store, 1);
+        assert_eq!(timelines(&store), Ok(vec![1, 2]));
+    }
+}
+
+#[test]
+fn a_gap_needs_an_epoch_id_or_a_mark() {
+    for (epoch_id, has_mark, expected) in [(3, false, (1, 1)), (0, true, (1, 1)), (0, false, (2, 0))] {
+        let (store, mut server) =
+            (MemoryStore::default(), Server { origin: HistoryId(epoch_id), ..Server::standalone(1) });
+        server.write(3);
+        server.round(&store);
+        server.outrun_log();
+        let memory = if has_mark { server.archiver.memory().clone() } else { Memory::default() };
+        server.archiver = Archiver::new(options(Mode::Once, false), memory, 5);
+        server.round(&store);
+        assert_eq!((server.archiver.status().timeline.unwrap(), server.archiver.status().gaps), expected);
+        server.assert_restores_newest(&store);
+    }
+}
