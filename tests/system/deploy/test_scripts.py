@@ -196,8 +196,8 @@ def test_paths_can_be_overridden(site, installed):
 
 def test_flags_reach_the_server(site):
     site.configure(f"clientPort={site.port}")
-    # The server's own reader of this file would take only the first line.
-    site.write("conf/java.env", "SERVER_JVMFLAGS=-Xmx1g", 'if true; then SERVER_JVMFLAGS+=" -Dzookeeper.4lw.commands.whitelist=*"; fi')
+    # If the server ran this file again, it would warn about the output.
+    site.write("conf/java.env", "echo loaded >&2", 'if true; then SERVER_JVMFLAGS+=" -Dzookeeper.4lw.commands.whitelist=*"; fi')
     site.env |= {
         "JVMFLAGS": "-Djute.maxbuffer=2000",
         "JAVA_TOOL_OPTIONS": "-Dzookeeper.extendedTypesEnabled=true",
