@@ -93,8 +93,7 @@ const fn free_and_total(found: rustix::fs::StatVfs) -> (u64, u64) {
 
 /// The resident memory of this process and its memory limit, both in bytes.
 pub fn memory() -> (u64, u64) {
-    let memory = Memory::find();
-    (memory::resident().unwrap_or_else(|| memory.resident_usage().used), memory.limit())
+    (memory::resident().unwrap_or(0), Memory::find().limit())
 }
 
 /// Name of the machine.

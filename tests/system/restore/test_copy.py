@@ -84,6 +84,7 @@ def start(start_server):
 
 
 @pytest.mark.parametrize("command", ["extract", "loadtree"])
+@pytest.mark.parametrize("kind", ["zoo", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.full])])
 def test_cases(start, kind, command, tmp_path):
     (source, saver), (target, client) = start("zoo"), start(kind)
     for name, case in CASES.items():

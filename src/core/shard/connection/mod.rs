@@ -29,7 +29,7 @@ pub use slots::Slots;
 use super::clients::{Client, Clients};
 use super::limits::back_pressure::BackPressure;
 pub(crate) use super::wait::{Resource, Wait};
-use super::{ConnectionStats, Interest, Login, Socket};
+use super::{ClientName, ConnectionStats, Interest, Login, Socket};
 use crate::ids::{SessionId, Zxid};
 use crate::pipeline::read::Dialect;
 use crate::replica::message::ConnectionId;
@@ -205,6 +205,11 @@ impl Connection {
             buffered: (0, 0),
             memory: memory.clone(),
         }
+    }
+
+    /// The name under which `top` shows the client, if it has logged in.
+    pub fn login_name(&self) -> Option<&ClientName> {
+        (self.client.name != self.client.address).then_some(&self.client.name)
     }
 
     /// What the host must do next for this connection.

@@ -68,10 +68,10 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("edit") => edit::edit(context, peer, request).await,
         _ if !matches!(*request.method(), Method::GET | Method::HEAD) => Ok(method_not_allowed("GET, HEAD")),
         None => Ok(html::page()),
-        Some("overview") => overview::overview(context, &request).await,
+        Some("overview") => overview::overview(context, peer, &request).await,
         Some("member") => overview::member(context).await,
         Some("members") => overview::targets(context).await,
-        Some("sessions") => clients::sessions(context, &request).await,
+        Some("sessions") => clients::sessions(context, peer, &request).await,
         Some("owner") => clients::owner(context, &request).await,
         Some("session" | "watches")
             if let Err(failure) = authorize_paths(context, peer, request.headers(), Vec::new()) =>
