@@ -14,7 +14,7 @@ use super::error::ArchiveError;
 use super::source::{Local, Lookup, Source};
 use super::store::Store;
 use super::timeline::{Root, Timeline};
-use crate::ids::{Epoch, Zxid};
+use crate::ids::{Epoch, HistoryId, Zxid};
 
 /// How a server's history compares to a timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,9 +102,12 @@ fn look_up(store: &dyn Store, timeline: &Timeline, zxid: Zxid) -> Result<Lookup,
 fn is_related(timeline: &Timeline, local: &mut Local<'_>, memory: &Memory) -> bool {
     // The memory outlives the data. A server that has begun again with an empty tree must not become the newest backup.
     let may_be_restored = local.committed.zxid.epoch().0 >= Epoch::RESTORE_LEAP;
+    // An Apache leader's snapshot replaces a member's log, and leaves no id. A new tree of ours has an origin, or epoch 0.
+    let (own, origin) = (local.committed.zxid, local.committed.lineage.origin());
+    let may_be_synced = origin == HistoryId::UNKNOWN && own.epoch() > Epoch(0) && own > timeline.end().zxid;
     let links = [timeline.start, timeline.tip];
     may_be_restored && memory.timelines.contains(&timeline.id())
-        || memory.mark.is_some_and(|it| it.timeline == timeline.id() && local.has_written(it.log_id))
+        || memory.mark.is_some_and(|it| it.timeline == timeline.id() && (may_be_synced || local.has_written(it.log_id)))
         || links.iter().any(|it| local.committed.lineage.lists(it.epoch_id) || local.has_written(it.writer))
 }
 

@@ -192,6 +192,24 @@ fn without_an_origin_the_writer_closes_a_gap_and_the_others_follow() {
 }
 
 #[test]
+fn a_member_archives_again_after_the_snapshot_of_an_apache_leader() {
+    // With an origin, the new log is that of an ensemble that has begun again.
+    for (origin, expected) in [(HistoryId::UNKNOWN, vec![1, 2]), (HistoryId(5), vec![1])] {
+        let (store, mut before) = (MemoryStore::default(), Server { origin: HistoryId::UNKNOWN, ..Server::member(1) });
+        before.write(3);
+        before.round(&store);
+        let mut after = Server { origin, ..restored(&before, 2, 0) };
+        let memory = Memory { timelines: Vec::new(), mark: before.archiver.memory().mark };
+        after.archiver = Archiver::new(options(FOREVER, false), memory, 2);
+        for _ in 0..10 {
+            after.write(1);
+            let _ = after.try_round(&store);
+        }
+        assert_eq!((after.is_complete(), timelines(&store)), (origin == HistoryId::UNKNOWN, Ok(expected)));
+    }
+}
+
+#[test]
 fn the_operator_can_begin_a_timeline_that_a_running_server_continues() {
     let store = MemoryStore::default();
     let first = archived_server(&store);
