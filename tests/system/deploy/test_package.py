@@ -61,9 +61,9 @@ def test_files(root):
 def commands(*parents):
     """Yields the words and the long options of each command, as `--help` lists them."""
     text = run(zoo_binary(), *parents, "--help")
-    # The shell parses its options itself, and lists them after those of clap.
-    yield parents, re.findall(r"(?m)^(?:  -\w, | {6})(--[\w-]+)", text.split("\nOptions (as in zkCli")[0])
-    listed = re.search(r"(?ms)^Commands:\n(.*?)\n\n", text)
+    yield parents, re.findall(r"(?m)^(?:  -\w, | {6})(--[\w-]+)", text)
+    # The top level lists its commands under several headings.
+    listed = re.search(r"(?ms)^Commands:\n(.*?)\n\n" if parents else r"(?ms)^Usage:(.*?)^Options:", text)
     for name in re.findall(r"(?m)^  ([a-z-]+)", listed[1] if listed else ""):
         if name != "help":
             yield from commands(*parents, name)
