@@ -55,7 +55,7 @@ def conditions(part):
     length = f", with {options['seconds']} s for each measurement" if options["seconds"] else ""
     warning = " This is a smoke test, whose figures mean nothing." * options["quick"]
     return (
-        f"Measured on {machine.in_words(part['machine'])}. The usual tree has {options['keys']:,} znodes of "
+        f"Measured on {machine.in_words(part['machine'], with_load=False)}. The usual tree has {options['keys']:,} znodes of "
         f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}{length}.{warning}"
     )
 
@@ -73,9 +73,9 @@ class Report:
         """The paragraphs before the tables."""
         runs, missing = {}, []
         for name, part in self.parts.items():
-            runs.setdefault(conditions(part), []).append(name)
+            runs.setdefault(conditions(part), []).append(f"{name} ({part['machine']['load_average_at_start']:.1f})")
             missing += part["missing"] + [f"the rest of the part “{name}”"] * (not part["is_finished"])
-        described = [f"{text} Parts: {', '.join(names)}." for text, names in runs.items()]
+        described = [f"{text} Parts, with the load average before their run: {', '.join(names)}." for text, names in runs.items()]
         return [*described, LEGEND, *(f"Not measured: {what}." for what in missing)]
 
     def workloads(self):
