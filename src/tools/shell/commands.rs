@@ -39,7 +39,14 @@ impl Command {
 
     /// Parses the arguments and runs the command. `line` holds the words after the command's name.
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
-        let parsed = Parsed::parse(self.options, line)?;
+        let parsed = Parsed::parse(self.options, line).map_err(|problem| {
+            let may_be_misplaced = !context.invocation.zkcli && problem.starts_with("Unrecognized option: --");
+            if may_be_misplaced {
+                format!("{problem}. Put the shell's own options before the command.")
+            } else {
+                problem
+            }
+        })?;
         // A file takes the place of the data.
         let is_data_given = parsed.has("f") && !parsed.words.is_empty();
         if parsed.words.len() + usize::from(is_data_given) < *self.words.start() {

@@ -126,6 +126,7 @@ fn error_messages_match_zkcli() {
         ("delete -v x /a", "-v must be followed by a number, not by \"x\"\n"),
         ("get /a/../b", "Invalid path string \"/a/../b\" caused by relative paths not allowed @4\n"),
         ("get -q /a", "Unrecognized option: -q\n"),
+        ("get /a --server b", "Unrecognized option: --server. Put the shell's own options before the command.\n"),
         ("set -b /a *", "the data is not base64: Invalid symbol 42, offset 0.\n"),
         ("setquota -n 0 /a", "the num quota must be greater than zero\n"),
         (

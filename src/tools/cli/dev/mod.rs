@@ -50,7 +50,7 @@ Examples:
   # starts that member again
   zoo-server dev start
 
-In a script, start it with &, and then run: eval \"$(zoo-server dev env)\"
+In a script, start it with &, and then run: eval \"$(zoo-server dev env)\". After a start with --port, add --server 127.0.0.1:PORT.
 
 The members listen only on 127.0.0.1, and every user of this machine is their administrator.";
 
