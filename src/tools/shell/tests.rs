@@ -105,6 +105,7 @@ fn only_zkcli_ignores_arguments() {
     rejects("addauth digest user hunter2", "Unexpected argument");
     rejects("reconfig -remove 1 -remove 2", "-remove is given twice");
     rejects("get --raw -s /a", "cannot be combined");
+    rejects("get /a --server b", "before the command");
     rejects("printwatches yes", "on|off");
     rejects("lock --wait soon /a -- true", "write it with a unit");
     strict.take_line("close");
@@ -126,7 +127,6 @@ fn error_messages_match_zkcli() {
         ("delete -v x /a", "-v must be followed by a number, not by \"x\"\n"),
         ("get /a/../b", "Invalid path string \"/a/../b\" caused by relative paths not allowed @4\n"),
         ("get -q /a", "Unrecognized option: -q\n"),
-        ("get /a --server b", "Unrecognized option: --server. Put the shell's own options before the command.\n"),
         ("set -b /a *", "the data is not base64: Invalid symbol 42, offset 0.\n"),
         ("setquota -n 0 /a", "the num quota must be greater than zero\n"),
         (
