@@ -46,7 +46,7 @@ const PROGRAM: &str = r#"
 exec 63>&1 >/dev/null
 zoo_check() { "$BASH" -O extglob -n -- "$1" || { builtin printf 'invalid\0%s\0' "$2" >&63; exit; }; }
 zoo_failed() {
-    if [[ $2 == @(.|source)\ * && -f /dev/stderr && $(</dev/stderr) == *"$1: "* ]]; then
+    if [[ $2 == @(.|source)\ * && $2 != *[2\&]\>* && -f /dev/stderr && $(</dev/stderr) == *"$1: "* ]]; then
         zoo_check "$1" "${BASH_SOURCE[1]-}:$3"
     fi
 }
