@@ -83,7 +83,8 @@ fn a_kind_of_value_has_one_form() {
         let parser = arg.get_value_parser();
         let alone = Command::new("test").arg(Arg::new("value").value_parser(parser.clone()));
         let accepts = |text: &str| alone.clone().try_get_matches_from(["test", text]).is_ok();
-        let kind = arg.get_value_names().map_or("", |names| names[0].as_str());
+        let kind =
+            arg.get_value_names().filter(|_| arg.get_action().takes_values()).map_or("", |names| names[0].as_str());
         assert_eq!(kind.contains("HOST"), name == "--server", "{name}");
         assert_eq!(kind == "DURATION", parser.type_id() == ValueParser::new(parse_duration).type_id(), "{name}");
         match kind {

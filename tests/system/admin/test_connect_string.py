@@ -19,7 +19,9 @@ def test_three_members_with_default_ports_on_one_host(new_ensemble, cleanup):
         cleanup.enter_context(socket.create_server(("127.0.0.1", 8080)))
     defaults = {"admin.enableServer": None, "4lw.commands.whitelist": None}
     ensemble = new_ensemble(config=defaults | {"tickTime": 4000, "zoo.failover": "4s", "fsync.warningthresholdms": 600_000})
-    leader, members = ensemble.start(), ensemble.members.values()
+    ensemble.spawn()  # `start` would need mntr
+    ensemble.wait("all serve", lambda: all(ensemble.modes().values()))
+    leader, members = ensemble.leader(), ensemble.members.values()
     assert Client(ensemble[leader]).create("/app").err == OK
     environment = os.environ | {"ZOO_CONNECT": ",".join(f"localhost:{member.port}" for member in members) + "/app"}
 
@@ -38,7 +40,7 @@ def test_three_members_with_default_ports_on_one_host(new_ensemble, cleanup):
     assert all(Client(member).sync() == OK for member in members)
     assert run("limit ip:127.0.0.1 --requests 1.5k").count("is limited to 1500") == 3
     said = run("transfer")
-    assert ensemble.wait_settled() != leader and f"server {ensemble.leader()} leads" in said
+    assert ensemble.wait("a leader", ensemble.leader) != leader and f"server {ensemble.leader()} leads" in said
 
 
 def test_the_admin_port_of_another_server_is_not_used(start_admin, cleanup):

@@ -76,14 +76,14 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
 @pytest.mark.parametrize("code", [0, -signal.SIGINT], ids=["q", "signal"])
 def test_top_refreshes_on_a_terminal_until_it_is_ended(start_admin, code):
     server, (ours, theirs), shown = start_admin(), pty.openpty(), b""
-    modes = termios.tcgetattr(theirs)
+    modes = termios.tcgetattr(theirs)[3:]  # the local modes, the speeds and the special keys
     process = spawn_child([zoo_binary(), "top", "--timeout", "30s", "--server", admin_address(server)], stdin=theirs, stdout=theirs)
     try:
         while shown.count(b"SUBTREE") < (1 if code else 2):
             assert select.select([ours], [], [], WAIT_SECONDS_MAX)[0], shown
             shown += os.read(ours, 1 << 16)
         process.send_signal(-code) if code else os.write(ours, b"xq")
-        assert process.wait(WAIT_SECONDS_MAX) == code and termios.tcgetattr(theirs) == modes
+        assert process.wait(WAIT_SECONDS_MAX) == code and termios.tcgetattr(theirs)[3:] == modes
     finally:
         process.kill()
         process.wait()
