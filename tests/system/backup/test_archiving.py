@@ -166,6 +166,8 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
     wait_for("the log reports the return", lambda: "archiving works again" in server.log())
     assert len(spans(store)) == 1
 
+    # The short session may have expired meanwhile.
+    client = Client(server)
     needed = sorted(first_segment.parent.glob("log.0*"))[-1]
     with away(store):
         last = write_until("the log is purged all the same", lambda: not needed.exists(), large)

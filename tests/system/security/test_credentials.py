@@ -45,6 +45,11 @@ def warnings(member):
     return set(fetch(member, "/health/ready").json()["warning_names"]) - {"disk_low", "disk_slow"}
 
 
+def deadline(member, name):
+    metrics = fetch(member, "/metrics").body.decode()
+    return float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum",}} (\S+)', metrics)[1])
+
+
 def wait_warnings(member, *names):
     wait_for(f"the warnings are {names}", lambda: warnings(member) == set(names))
 
@@ -64,7 +69,7 @@ def start_with_admin_ports(ensemble):
 def secured(new_ensemble, tmp_path):
     """Three members that share the files in `tmp_path`, and check revocation lists. `certs` has its folder in `ca`."""
     out = tmp_path / "ca"
-    certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--valid-for", "1d")
+    certs(out, "127.0.0.1,localhost", "--crl", f"file:{out}/list.crl", "--valid-for", "100d")
     publish(out, age=DAY)
     shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
     ensemble = new_ensemble(
@@ -144,6 +149,9 @@ def test_a_renewal_keeps_the_options_and_outlasts_an_election(secured, tmp_path)
 @pytest.mark.cc
 def test_deadlines_warn_in_advance(secured, tmp_path):
     out, member = tmp_path / "ca", secured[1]
+    certs(out, "127.0.0.1", "--valid-for", "1d")
+    shutil.copy(out / "127.0.0.1/member.pem", tmp_path)
+    wait_for("the new certificate is in use", lambda: deadline(member, "certificate") <= time.time() + DAY)
     assert not warnings(member), "the certificate lasts only a day, but it is new"
     clock = Clock(tmp_path)
     clock.set(-87 * DAY)
@@ -152,12 +160,7 @@ def test_deadlines_warn_in_advance(secured, tmp_path):
     wait_warnings(member, "certificate_expiring")
     publish(out, 3000, age=DAY // 2)
     wait_warnings(member, "certificate_expiring", "revocation_list_expiring")
-    metrics = fetch(member, "/metrics").body.decode()
-    certificate, revocation_list = (
-        float(re.search(rf'zoo_{name}_expiry_timestamp_seconds{{port="quorum",}} (\S+)', metrics)[1])
-        for name in ("certificate", "revocation_list")
-    )
-    assert 12 * 86400 < certificate - revocation_list < 13 * 86400
+    assert 12 * DAY < deadline(member, "certificate") - deadline(member, "revocation_list") < 13 * DAY
     openssl_ca(out, "-revoke", tmp_path / "member.pem")
     publish(out)
     wait_warnings(member, "certificate_expiring", "credentials_rejected")
