@@ -473,7 +473,7 @@ impl Server {
             shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
         }
         let memory = Memory::find();
-        shared.listings.fit_into(memory.usage());
+        shared.report_memory(memory.usage());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,

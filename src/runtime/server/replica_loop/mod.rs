@@ -342,8 +342,7 @@ impl EventLoop {
             allocator::economize();
             (usage, reusable) = (self.memory.usage(), memory::reusable());
         }
-        self.output.shared.listings.fit_into(usage);
-        self.output.shared.core.report_memory(usage.left(), usage.limit);
+        self.output.shared.report_memory(usage);
         self.replica.report_memory(now, MemoryReport { used: usage.used, limit: usage.limit, reusable });
     }
 

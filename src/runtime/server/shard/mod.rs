@@ -48,6 +48,7 @@ use crate::monitor::{ListQuery, ListResult, StatusReports, top};
 use crate::rt::executor::{sleep, spawn_local, yield_now};
 use crate::rt::inbox::{Receiver, Sender};
 use crate::rt::listener::Accepted;
+use crate::rt::memory::Usage;
 use crate::rt::socket::set_lease;
 use crate::rt::workers::Workers;
 use crate::rt::{allocator, clock};
@@ -139,6 +140,12 @@ impl SharedState {
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
             ..Self::default()
         }
+    }
+
+    /// Fits the budgets of buffers and listings into the free memory. The first call must precede the first client.
+    pub(super) fn report_memory(&self, usage: Usage) {
+        self.listings.fit_into(usage);
+        self.core.report_memory(usage.left(), usage.limit);
     }
 
     /// The total number of connections on all shards.
