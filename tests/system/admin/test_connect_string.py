@@ -1,6 +1,5 @@
 """One connect string serves all commands, because a client port tells where its admin port is."""
 
-import contextlib
 import json
 import os
 import socket
@@ -11,12 +10,14 @@ import pytest
 
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import status, zoo_server
+from tests.system.lib.servers import private_network
 
 
 @pytest.mark.system
+@pytest.mark.namespaces
 def test_three_members_with_default_ports_on_one_host(new_ensemble, cleanup):
-    with contextlib.suppress(OSError):  # then another program has it
-        cleanup.enter_context(socket.create_server(("127.0.0.1", 8080)))
+    cleanup.enter_context(private_network())
+    cleanup.enter_context(socket.create_server(("127.0.0.1", 8080)))
     defaults = {"admin.enableServer": None, "4lw.commands.whitelist": None}
     ensemble = new_ensemble(config=defaults | {"tickTime": 4000, "zoo.failover": "4s", "fsync.warningthresholdms": 600_000})
     ensemble.spawn()  # `start` would need mntr
