@@ -119,3 +119,8 @@ pub use zoo_core::{
 pub use zoo_runtime::{
     Builder, Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer, server::node::ServerFailed,
 };
+
+// Runs the examples of this page as doctests.
+#[cfg(doctest)]
+#[doc = include_str!("guide/develop/rust.md")]
+struct RustGuide;

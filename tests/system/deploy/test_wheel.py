@@ -349,8 +349,9 @@ def test_other_ways_to_install(wheel, venv, tmp_path, scheme):
 
 
 @wheel_test
-def test_the_examples_in_the_readme(venv, tmp_path, tmpdir_of_servers):
-    script, *tests = re.findall(r"(?ms)^```python\n(.*?)^```$", (SOURCE / "README.md").read_text())
+def test_the_examples_in_the_readme_and_the_guide(venv, tmp_path, tmpdir_of_servers):
+    pages = (SOURCE / "README.md").read_text() + (SOURCE / "../../guide/develop/pytest.md").read_text()
+    script, *tests = re.findall(r"(?ms)^```python\n(.*?)^```$", pages)
     run(venv / "python", "-c", script, cwd=tmp_path)
     for number, text in enumerate(tests):
         (tmp_path / f"test_{number}.py").write_text(text)
