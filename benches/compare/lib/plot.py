@@ -1,4 +1,4 @@
-"""Line plots as SVG, and a self-contained HTML page for them."""
+"""Line plots and bar charts as SVG, and a self-contained HTML page for them."""
 
 import html
 import math
@@ -58,6 +58,35 @@ class Linear(Logarithmic):
         return value / self.ticks[-1]
 
 
+def _text(x, y, words, anchor="middle", more=""):
+    return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}"{more}>{html.escape(words)}</text>'
+
+
+def _frame(title, height, left):
+    """The start of an image. Its own background keeps it readable on a dark page."""
+    return [
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" role="img" '
+        f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
+        '<rect width="100%" height="100%" fill="#fff" />',
+        _text(left, 18, title, "start", ' font-weight="bold"'),
+    ]
+
+
+def bars(title, groups, label):
+    """Draws {group: {name: value}}, and highlights each group's first bar. Each group has its own scale, from zero."""
+    margin, left, longest, row = 12, 350, 290, 18
+    out, y = [], TOP + 6
+    for group, values in groups.items():
+        out.append(_text(margin, y + 11, group, "start"))
+        for number, (name, value) in enumerate(values.items()):
+            width = round(longest * value / (max(values.values()) or 1), 1)
+            bar = f'<rect x="{left}" y="{y}" width="{width}" height="{row - 4}" fill="{COLOURS[-1 if number else 0]}" />'
+            out.append(_text(left - 8, y + 11, name, "end") + bar + _text(left + width + 6, y + 11, label(value), "start"))
+            y += row
+        y += margin
+    return "\n".join([*_frame(title, y, margin), *out, "</svg>"])
+
+
 def lines(title, x_label, y_label, series, x_axis=Logarithmic, y_axis=Logarithmic):
     """Draws a plot that also works as a file of its own. `series` maps each name to [(x, y)]."""
     series = {name: [(x, y) for x, y in points if x >= x_axis.least and y >= y_axis.least] for name, points in series.items()}
@@ -70,28 +99,22 @@ def lines(title, x_label, y_label, series, x_axis=Logarithmic, y_axis=Logarithmi
     def place(x, y):
         return round(LEFT + (right - LEFT) * across.share(x), 1), round(bottom - (bottom - TOP) * up.share(y), 1)
 
-    def text(x, y, words, anchor="middle", more=""):
-        return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}"{more}>{html.escape(words)}</text>'
-
     out = [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" width="{WIDTH}" height="{HEIGHT}" role="img" '
-        f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
-        '<rect width="100%" height="100%" fill="#fff" />',
-        text(LEFT, 18, title, "start", ' font-weight="bold"'),
-        text((LEFT + right) / 2, HEIGHT - 12, x_label),
-        text(-(TOP + bottom) / 2, 24, y_label, more=' transform="rotate(-90)"'),
+        *_frame(title, HEIGHT, LEFT),
+        _text((LEFT + right) / 2, HEIGHT - 12, x_label),
+        _text(-(TOP + bottom) / 2, 24, y_label, more=' transform="rotate(-90)"'),
     ]
     for tick in across.ticks:
         x, _ = place(tick, up.ticks[0])
-        out.append(f'<path d="M{x} {TOP}V{bottom}" stroke="#ddd" />' + text(x, bottom + 16, across.label(tick)))
+        out.append(f'<path d="M{x} {TOP}V{bottom}" stroke="#ddd" />' + _text(x, bottom + 16, across.label(tick)))
     for tick in up.ticks:
         _, y = place(across.ticks[0], tick)
-        out.append(f'<path d="M{LEFT} {y}H{right}" stroke="#ddd" />' + text(LEFT - 8, y + 4, up.label(tick), "end"))
+        out.append(f'<path d="M{LEFT} {y}H{right}" stroke="#ddd" />' + _text(LEFT - 8, y + 4, up.label(tick), "end"))
     for number, (name, of) in enumerate(series.items()):
         colour, y = COLOURS[number % len(COLOURS)], TOP + 14 + 18 * number
         path = " ".join("{},{}".format(*place(*point)) for point in of)
         out.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2" />')
-        out.append(f'<rect x="{right + 12}" y="{y - 9}" width="10" height="10" fill="{colour}" />' + text(right + 28, y, name, "start"))
+        out.append(f'<rect x="{right + 12}" y="{y - 9}" width="10" height="10" fill="{colour}" />' + _text(right + 28, y, name, "start"))
     return "\n".join([*out, "</svg>"])
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 from benches.compare.lib import machine, plot, threads
 from benches.compare.lib import workloads as work
-from benches.compare.lib.figures import markdown, spread
+from benches.compare.lib.figures import markdown, number, spread
 from benches.compare.lib.sides import HEAP
 from tests.system import ROOT
 
@@ -16,6 +16,8 @@ LEGEND = (
     "A cell has the median of the rounds, then the lowest and the highest. "
     f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
 )
+PRODUCT = "zoo-server"  # OURS is its key in the saved results
+CHART = "src/guide/images/throughput.svg"
 MISSING = "not measured"
 
 
@@ -132,6 +134,14 @@ class Report:
             parts += [plot.paragraph(name, "h2"), self.throughput_plot(name), self.latency_plot(name)]
         return plot.page("zoo_server, Apache ZooKeeper and etcd", parts)
 
+    def chart(self):
+        def rates(workload):
+            of = self.results["workloads"].get(workload.name, {})
+            return {PRODUCT if side == OURS else side: median(of[side], FIGURES["Mean"][0]) for side in SIDES if of.get(side)}
+
+        groups = {workload.name: of for workload in HEADLINES if (of := rates(workload))}
+        return plot.bars("Operations per second. Each workload has its own scale.", groups, number)
+
     def headlines(self):
         def row(workload, figure, suffix=""):
             of = self.results["workloads"].get(workload.name, {})
@@ -145,13 +155,11 @@ class Report:
 
         rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
         facts = self.parts["one"]["machine"]
-        table = markdown(["", OURS, f"{APACHE} {facts['apache']}", facts["etcd"]], rows + self.others()[2])
-        return f"{table}\n\n{LEGEND}"
+        table = markdown(["", PRODUCT, f"{APACHE} {facts['apache']}", facts["etcd"]], rows + self.others()[2])
+        return f"![The rates of the table below, as bars]({CHART})\n\n{table}\n\n{LEGEND}"
 
     def write_readmes(self):
         for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):
             before, rest = Path(ROOT, page).read_text().split(BEGIN)
             Path(ROOT, page).write_text(f"{before}{BEGIN}\n\n{text}\n\n{rest[rest.index(END) :]}")
-        images = Path(ROOT, "src", "guide", "images")
-        (images / "throughput.svg").write_text(self.throughput_plot(work.PIPELINED_WRITES.name) + "\n")
-        (images / "latency.svg").write_text(self.latency_plot(work.FIXED_RATE.name) + "\n")
+        Path(ROOT, CHART).write_text(self.chart() + "\n")

@@ -1,3 +1,3 @@
-//! An exhaustive model of the protocol in `src/guide/protocol.md`. Its section "The model" lists the bounds.
+//! An exhaustive model of the protocol in `src/guide/internals/protocol.md`. Its section "The model" has the scope.
 
 mod replication;

@@ -8,6 +8,15 @@
 //!
 //! A *transfer* is asked for. It can fail, and the term then goes on. A *handover* follows from a reconfiguration that
 //! names another leader, or gives this one a new address. It always ends the term.
+//!
+//! The steps of a transfer:
+//!
+//! 1. **Canvass.** The leader asks its followers whether they could lead. One that is not `complete`, or whose disk is
+//!    full or slow, declines. Writes go on until the willing ones are a quorum. The leader counts for that quorum,
+//!    unless it will not follow.
+//! 2. **Drain.** New requests wait until every proposal is committed, and the successor has acknowledged them all. That
+//!    is the willing follower that has answered first, so it is near. If it takes more than 200 ms for a step, any
+//!    other will do. The leader then sends SUCCESSOR.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -3,6 +3,8 @@
 //! glommio's own reactor enters its rings up to nine times per turn, mostly to set and cancel timers. That doubled the
 //! CPU time that a shard needs for a single write.
 //!
+//! All waiting input is handled before a timer fires.
+//!
 //! | file | purpose |
 //! |---|---|
 //! | this file | the turn, the timers and the sockets as tasks see them |

@@ -1,6 +1,17 @@
 //! Decides when a follower gives up a silent leader before `syncLimit`. See "A silent leader" in the protocol guide.
 //!
 //! The follower leaves if an answer is overdue, and enough others agree. A false alarm closes no connection.
+//!
+//! The *limit* is `zoo.failover`, but at least four usual round trips.
+//!
+//! 1. **Has an answer been missing for that long?** The follower then *suspects* the leader. Every lease request is a
+//!    probe, which a live leader answers without its disk. If a forwarded request has waited for a quarter of the
+//!    limit, the follower probes at once. Any packet but a ping is a sign of life, and restarts the clock. So does a
+//!    pause of the follower itself. An idle ensemble sends nothing extra, and notices up to half a tick later.
+//! 2. **Do enough others agree?** The follower repeats its vote with a mark, first when the probe is overdue, and then
+//!    while it suspects the leader. Each receiver probes at once. A suspicion lapses after 1 s. A voter that has left
+//!    the leader counts as one that suspects it. The follower leaves when these voters are a quorum, so one bad link
+//!    deposes nobody. An observer asks the voters in the same way, and leaves when they do.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,30 @@
-//! The bounds that the checker explores completely. The protocol guide lists them with their numbers of states.
+//! The bounds that the checker explores completely.
+//!
+//! Most bounds start after a first epoch with one record. States that differ only in the names of members count once.
+//!
+//! | Members | Highest epoch | New records | Faults besides cuts and restarts | States |
+//! |---|---|---|---|---|
+//! | 3 voters | 2 | 1 | a wipe; this is the small bound | 4,327 |
+//! | 3 empty voters | 2 | 1 | a wipe | 79,562 |
+//! | 3 voters | 3 | 1 | a crash that loses a proposal, or what was shown to clients | 219,471 |
+//! | 3 voters without records | 3 | 1 | a wipe | 180,747 |
+//! | 3 voters | 3 | 0 | a wipe and a lost record | 136,444 |
+//! | 3 voters | 3 | 1 | a copy from an earlier epoch on up to two members, and a discard | 45,492 |
+//! | 3 voters | 2 | 1 | a copy from any moment on one member, and a crash | 154,706 |
+//! | 3 voters | 2 | 1 | a foreign volume on any subset, and a discard | 28,344 |
+//! | 3 voters | 2 | 1 | damaged files on any subset, and a `repair` | 102,016 |
+//! | 3 voters | 3 | 0 | damaged files and a wipe | 240,856 |
+//! | 3 voters | 3 | 0 | a backup restored on any subset | 9,867 |
+//! | 3 restored voters | 4 | 0 | a wipe, and the same backup again on any subset | 1,651 |
+//! | 3 voters | 3 | 0 | `recover` while the old members run | 6,123 |
+//! | 3 voters and an observer | 2 | 1 | an earlier copy on up to three members | 3,306 |
+//! | 4 voters | 2 | 1 | a wipe | 59,969 |
+//! | 4 voters | 2 | 0 | two wipes | 15,591 |
+//! | 3 voters, edited to 4 | 2 | 0 | the edit on any subset | 99,529 |
+//! | 3 voters, `reconfig` replaces a follower | 2 | 0 | failed saves | 100,020 |
+//! | 3 voters, `reconfig` replaces the leader | 2 | 0 | failed saves | 34,046 |
+//! | 3 voters, `reconfig` to 4; one fixed candidate | 2 | 0 | failed saves and a wipe | 50,206 |
+//! | 3 voters, `reconfig` replaces two; one fixed candidate | 2 | 0 | failed saves; both new voters are wiped | 1,490 |
 
 use stateright::{Checker, Model, Path};
 use zoo_core::random::Random;
