@@ -25,7 +25,7 @@
 //! zoo_server = { path = "../zoo_server" }
 //! ```
 //!
-//! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`; see [`guide::installing`]. Builds
+//! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`. Builds
 //! inside the checkout do not need this variable.
 //!
 //! Your program keeps its allocator. `default-features = false` saves the build of mimalloc, which only the binary uses.
@@ -94,19 +94,13 @@
 //!
 //! # Cargo features
 //!
-//! `fault-injection` is for tests of the `zoo-server` binary, and does not change the library. See [`guide::contributing`].
+//! `fault-injection` is for tests of the `zoo-server` binary, and does not change the library.
 //!
-//! # Guides
+//! # Guide
 //!
-//! - To run the `zoo-server` binary: [`guide::operating`], [`guide::configuration`] and [`guide::monitoring`].
-//! - To back up the data, or to get it back: [`guide::backup`].
-//! - For the details of a topic: [`guide::deployment`], [`guide::storage`], [`guide::ensembles`] and [`guide::security`].
-//! - To replace Apache ZooKeeper: [`guide::migrating`] and [`guide::compatibility`].
-//! - To change the code: [`guide::architecture`] and [`guide::contributing`].
-//! - To upgrade: [`guide::changelog`].
+//! The guide to the `zoo-server` binary begins at `src/guide/index.md`. In a checkout, `mdbook serve src` shows it as a site.
 
 pub mod client;
-pub mod guide;
 
 #[doc(inline)]
 pub use zoo_core::{
@@ -124,3 +118,7 @@ pub use zoo_runtime::{
 #[cfg(doctest)]
 #[doc = include_str!("guide/develop/rust.md")]
 struct RustGuide;
+
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct Readme;

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 /// The folders in `src` that hold a crate with code. The root crate only exports their items.
 const CRATES: [&str; 3] = ["core", "runtime", "tools"];
 
-/// Each top-level module and its layer. Keep `src/guide/architecture.md` in sync with this list.
+/// Each top-level module and its layer. Keep `src/guide/internals/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
     ("count", 0),
     ("ids", 0),
@@ -189,7 +189,7 @@ fn unsafe_stays_in_listed_modules() {
 /// module path, which changes when code moves.
 #[test]
 fn log_messages_have_a_documented_target() {
-    let guide = include_str!("../src/guide/monitoring.md");
+    let guide = include_str!("../src/guide/operate/monitoring.md");
     let mut violations = Vec::new();
     for (_, file, text) in source_files() {
         for (at, call) in

@@ -253,7 +253,7 @@ pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl F
     }
 }
 
-/// Restarts the leader while a removed server has accepted a later epoch, as the ensemble guide advises. Such a server
+/// Restarts the leader while a removed server has accepted a later epoch, as the guide advises. Such a server
 /// cannot follow the leader, and only a member may cause an election (seed 450553).
 fn admit_removed_servers(world: &mut World) {
     while let Some(leader) = world.leader().filter(|_| world.violation.is_none()) {

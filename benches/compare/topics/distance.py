@@ -1,4 +1,4 @@
-"""What the distance between members costs, beside Apache. Also prints the table for the ensemble guide."""
+"""What the distance between members costs, beside Apache. Also prints the table for the guide."""
 
 import random
 import statistics

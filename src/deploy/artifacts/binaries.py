@@ -18,7 +18,7 @@ def build(arch):
         "PATH": f"{tools.zig()}/bin:{os.environ['PATH']}",
         "CARGO_TARGET_DIR": str(WORK / f"cargo-{arch}"),
         # glommio configures its liburing with this compiler, whose headers may be newer than zig's.
-        # See "Install with cargo" in src/guide/installing.md.
+        # See "Install with cargo" in src/guide/start/install.md.
         "CC": "cc -D_LINUX_OPENAT2_H",
     }
     say(f"compiling the server for {arch}")

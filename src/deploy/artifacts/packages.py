@@ -77,7 +77,7 @@ def archive(inputs, arch, output):
     shutil.copytree(DEPLOY / "bin", top / "bin")
     run("install", inputs.binaries[arch], top / "bin/zoo-server")
     run("install", "-D", "--mode=644", DEPLOY / "archive/zoo_sample.cfg", top / "conf/zoo_sample.cfg")
-    shutil.copytree(ROOT / "src/guide", top / "guide", ignore=shutil.ignore_patterns("mod.rs", "links.txt"))
+    shutil.copytree(ROOT / "src/guide", top / "guide", ignore=shutil.ignore_patterns("__pycache__"))
     add_licenses(inputs, top)
     pack(top, output)
 

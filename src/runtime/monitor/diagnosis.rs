@@ -9,7 +9,7 @@ use crate::admin::diagnosis::Wait::{Decision, Election};
 use crate::admin::diagnosis::{Diagnosis, Explanation};
 
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
-    and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the operating guide.";
+    and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the guide.";
 
 const RESTORE_OR_UNDO: &str = "Restore the same file or archive on every other member, and start those that are down. \
     After `zoo-server recover --accept`, run the printed command with --join there instead. If the others already \
@@ -158,8 +158,8 @@ mod tests {
     }
 
     #[test]
-    fn the_operating_guide_has_the_section_that_a_remedy_names() {
+    fn the_guide_has_the_section_that_a_remedy_names() {
         let section = DISCARD_OR_KEEP.split('"').nth(1).unwrap();
-        assert!(include_str!("../../guide/operating.md").contains(&format!("### {section}\n")));
+        assert!(include_str!("../../guide/operate/waiting-member.md").contains(&format!("## {section}\n")));
     }
 }

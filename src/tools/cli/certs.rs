@@ -191,7 +191,7 @@ fn write_lines(args: &CertsArgs) -> Result<()> {
     print_text(&format!(
         "# If this CA is for members, copy the files in {out}/HOST to {installed} on each, and add these lines to its zoo.cfg.\n\
          # A revocation list also needs ssl.quorum.crl=true. Never use these lines for a CA that signs clients.\n\
-         # Keep {out}/ca.key secret. A running ensemble needs the security guide's rolling upgrade.\n{lines}"
+         # Keep {out}/ca.key secret. A running ensemble needs the TLS guide's rolling upgrade.\n{lines}"
     ));
     Ok(())
 }

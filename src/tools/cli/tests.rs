@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::builder::ValueParser;
+use clap::builder::{StyledStr, ValueParser};
 use clap::{Arg, Command, CommandFactory, value_parser};
 
 use super::{Cli, checked, help};
+use crate::command::generated::assert_page;
 use crate::command::units::parse_duration;
 
 /// The options whose help differs between commands, each with the one meaning that they have.
@@ -158,4 +159,61 @@ fn nothing_is_ignored() {
         parse(&format!("zoo-server {valid}")).unwrap_or_else(|error| panic!("{valid}: {error}"));
         assert!(parse(&format!("zoo-server {valid} {extra}")).is_err(), "{valid} ignores {extra}");
     }
+}
+
+/// A help text as one line of Markdown.
+fn markdown(help: Option<&StyledStr>) -> String {
+    let text = help.map(ToString::to_string).unwrap_or_default();
+    let (mut line, mut is_code) = (String::new(), false);
+    for letter in text.split_whitespace().collect::<Vec<_>>().join(" ").chars() {
+        is_code ^= letter == '`';
+        if !is_code && "<[]*".contains(letter) {
+            line.push('\\');
+        }
+        line.push(letter);
+    }
+    format!("{}.", line.trim_end_matches('.'))
+}
+
+/// The item of an argument in the reference.
+fn item(arg: &Arg) -> String {
+    let short = arg.get_short().filter(|_| arg.get_long().is_some()).map(|short| format!("`-{short}`, "));
+    let mut item = format!("- {}`{arg}`: {}", short.unwrap_or_default(), markdown(arg.get_help()));
+    if arg.get_action().takes_values() {
+        for default in arg.get_default_values() {
+            item += &format!(" Default: `{}`.", default.to_string_lossy());
+        }
+        for value in arg.get_possible_values().iter().filter(|value| !value.is_hide_set()) {
+            let help = value.get_help().map(|help| format!(": {}", markdown(Some(help))));
+            item += &format!("\n  - `{}`{}", value.get_name(), help.unwrap_or_default());
+        }
+    }
+    item + "\n"
+}
+
+#[test]
+fn the_reference_of_commands_is_current() {
+    let mut page =
+        "# Commands\n\nThis page is generated from the code. `--help` has details and examples.\n".to_owned();
+    let all: BTreeMap<_, _> = commands().into_iter().filter(|(_, command)| !command.is_hide_set()).collect();
+    let (options, mut shared) = (options(), BTreeSet::new());
+    for (path, command) in all {
+        page += &format!("\n## {path}\n\n{}\n\n", markdown(command.get_about()));
+        let mut names = Vec::new();
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_long() != Some("help")) {
+            let (name, text) = (format!("--{}", arg.get_long().unwrap_or_default()), item(arg));
+            if options.get(&name).is_some_and(|uses| uses.len() > 2 && uses.iter().all(|other| item(other) == text)) {
+                shared.insert(text);
+                names.push(name);
+            } else {
+                page += &text;
+            }
+        }
+        if !names.is_empty() {
+            page += &format!("- [Shared options](#shared-options): `{}`\n", names.join("`, `"));
+        }
+    }
+    page += "\n## Shared options\n\n";
+    page.extend(shared);
+    assert_page("guide/reference/commands.md", &page);
 }

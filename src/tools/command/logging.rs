@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn every_target_of_the_guide_is_accepted() {
         let (_, table) =
-            include_str!("../../guide/monitoring.md").split_once("| Target | Subject |").expect("the table");
+            include_str!("../../guide/operate/monitoring.md").split_once("| Target | Subject |").expect("the table");
         let targets: Vec<_> = table.lines().skip(2).map_while(|row| row.split('`').nth(1)).collect();
         assert!(targets.contains(&"server"), "{targets:?}");
         for target in targets {

@@ -3,6 +3,8 @@
 pub(crate) mod columns;
 pub(crate) mod connect;
 pub(crate) mod copy;
+#[cfg(test)]
+pub(crate) mod generated;
 pub(crate) mod log_args;
 mod log_limit;
 pub(crate) mod logging;

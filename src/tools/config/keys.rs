@@ -209,6 +209,7 @@ const APACHE_ONLY: &[&str] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::command::generated::assert_page;
 
     /// The keys of Apache's server, with one example for each family of keys.
     const REFERENCE: &str = "dataDir dataLogDir clientPort clientPortAddress secureClientPort secureClientPortAddress
@@ -273,26 +274,29 @@ mod tests {
         assert!(all.windows(2).all(|two| two[0] != two[1]));
     }
 
-    /// The first two columns of every table in the configuration guide.
-    fn documented() -> Vec<(&'static str, &'static str)> {
-        let row = |line: &'static str| {
-            let (name, rest) = line.strip_prefix("| `")?.split_once("` | ")?;
-            Some((name, rest.split(" |").next()?.trim_matches('`')))
+    /// A line of the reference, with the name and the default from the code. `None` if its key is gone.
+    fn regenerated(line: &str) -> Option<String> {
+        let Some((name, rest)) = line.strip_prefix("| `").and_then(|row| row.split_once("` | ")) else {
+            return Some(format!("{line}\n"));
         };
-        include_str!("../../guide/configuration.md").lines().filter_map(row).collect()
+        let (cell, description) = rest.split_once(" |").expect("a default");
+        let stated = cell.trim_matches('`');
+        let default = match DECLARED.iter().find(|key| key.name == name)?.default {
+            Some(default) if default != stated => default,
+            None if stated.parse::<f64>().is_ok() || stated.parse::<bool>().is_ok() => "none",
+            // The page describes a default in words if it depends on other keys.
+            _ => cell,
+        };
+        Some(format!("| `{name}` | {default} |{description}\n"))
     }
 
     #[test]
-    fn the_guide_lists_every_declared_key_once_with_its_default() {
-        let documented = documented();
+    fn the_reference_of_keys_is_current() {
+        let page = include_str!("../../guide/reference/configuration.md");
         for key in DECLARED.iter() {
-            let rows: Vec<_> = documented.iter().filter(|(name, _)| *name == key.name).collect();
-            let [(_, stated)] = rows[..] else { panic!("src/guide/configuration.md needs one row for {}", key.name) };
-            // The guide describes a default in words if it depends on other keys.
-            let is_value = stated.parse::<f64>().is_ok() || stated.parse::<bool>().is_ok();
-            assert_eq!(key.default, (key.default.is_some() || is_value).then_some(*stated), "{}", key.name);
+            assert_eq!(page.matches(&format!("\n| `{}` |", key.name)).count(), 1, "describe {} in one row", key.name);
         }
-        assert_eq!(documented.len(), DECLARED.len(), "the guide lists a key that has no effect");
+        assert_page("guide/reference/configuration.md", &page.lines().filter_map(regenerated).collect::<String>());
     }
 
     #[test]

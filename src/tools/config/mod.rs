@@ -13,7 +13,7 @@
 //!
 //! Each topic, such as sessions or storage, has one file. It declares its keys (see `key`), and writes their values into
 //! the options of the module that uses them. `load` reads the topics in turn. So a new key needs its declaration, a line
-//! that reads it, and a row in the configuration guide.
+//! that reads it, and a row in `src/guide/reference/configuration.md`.
 
 mod access;
 mod audit;

@@ -46,7 +46,7 @@ def unpack(file, folder):
 
 def guide_commands(heading):
     """The commands in this part of the installation guide, for root."""
-    part = Path(ROOT, "src/guide/installing.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    part = Path(ROOT, "src/guide/start/install.md").read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
     return "".join(re.findall(r"(?s)```sh\n(.*?)```", part)).replace("sudo ", "")
 
 

@@ -121,7 +121,7 @@ def test_kerberos_on_glibc_2_28(old_root, tmp_path):
 
 def test_archive_as_in_the_guide(m):
     m.run(
-        f"cat >/root/start <<'END'\n{guide_commands('Unpack the archive')}END\nsystemd-run -u guide -p WorkingDirectory=/root sh -e start"
+        f"cat >/root/start <<'END'\n{guide_commands('Unpack the tarball')}END\nsystemd-run -u guide -p WorkingDirectory=/root sh -e start"
     )
     use(m)
     # The scripts find the server without a PATH.

@@ -394,7 +394,7 @@ def test_only_the_image_changes(docker, data_of_apache, style, size):
         project.compose("down")
         project.up_with("apache", "ours")
         if size == "single":
-            # The deployment guide's way to run a command that needs a stopped server.
+            # The guide's way to run a command that needs a stopped server.
             project.compose("stop")
             project.compose("run", "--rm", "zk1", "zoo-server", "export", "/conf/zoo.cfg")
             folders = {"dataDir": project.folder(1, "data"), "dataLogDir": project.folder(1, "log")}
@@ -438,7 +438,7 @@ def test_bitnami_ensemble_with_logins(docker):
 
 
 def test_restore_in_a_container(docker):
-    """The commands of the deployment guide."""
+    """The commands of the guide."""
     options = ["-varchive:/archive", "-eZOO_BACKUP_STORE=/archive", "-eALLOW_ANONYMOUS_LOGIN=yes"]
     with docker.server(*options, "-vlost:/bitnami") as name:
         docker("exec", name, "zkCli.sh", "create", "/app", "kept")

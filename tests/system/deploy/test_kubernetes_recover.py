@@ -44,7 +44,7 @@ def test_lost_quorum(node):
         release.is_paused = True
         lose_nodes(release, 0, 1)
         release.wait_for("the quorum to be lost", lambda: list(release.pods) == [2] and not release.endpoints)
-        follow(release, "deployment.md", "Continue after a lost quorum")
+        follow(release, "operate/kubernetes-backup.md", "Continue after a lost quorum")
         resume(release, kept)
         assert ".replaced" in release.kubectl("exec", f"{NAME}-2", "--", "ls", "/data/zoo-1"), "`recover` has not run"
 

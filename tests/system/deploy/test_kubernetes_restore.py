@@ -69,7 +69,7 @@ def test_restore(node):
         expect_waiting(release, f"cannot tell whether {STORE} has an archive", times=2)
         os.chmod(folder, 0o755)
         expect_waiting(release, f"but {STORE} has an archive")
-        follow(release, "deployment.md", "Restore a release")
+        follow(release, "operate/kubernetes-backup.md", "Restore a release")
         resume(release, kept)
 
         at, kept, undone = choose_time(release)
@@ -82,7 +82,7 @@ def test_restore(node):
         in_init(release, PODS[2], "chmod", "u+rwx", "/data/zoo-1")
         with pytest.raises(Failed, match="a restore is incomplete"):
             release.maintenance("start", NAME)
-        follow(release, "deployment.md", "Restore a release", at)
+        follow(release, "operate/kubernetes-backup.md", "Restore a release", at)
         resume(release, kept, undone)
 
         # Nothing repeats the restore, or stops the servers again.
@@ -165,7 +165,7 @@ def test_install_from_archive(node):
         expect_waiting(copy, "data is discarded or was not restored")
         copy.uninstall()
 
-        follow(copy, "deployment.md", "Install from an archive", at, [values])
+        follow(copy, "operate/kubernetes-backup.md", "Install from an archive", at, [values])
         resume(copy, kept, undone)
         with copy.client(copy.pods[0]) as client:
             assert b".original." not in client.get("/zookeeper/config").data

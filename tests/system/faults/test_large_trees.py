@@ -1,4 +1,4 @@
-"""A large tree fits into the memory that the storage guide names. `benches/compare/targets` has trees of 10 and 40 million znodes."""
+"""A large tree fits into the memory that the guide names. `benches/compare/targets` has trees of 10 and 40 million znodes."""
 
 import re
 import time

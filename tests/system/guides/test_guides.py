@@ -1,10 +1,10 @@
-"""Runs the shell and Python examples of the README, the operating guide and the backup guide, so that they stay correct.
+"""Runs the shell and Python examples of the README and the guide, so that they stay correct.
 
 The `sh` and `python` blocks of a page run in order, in one shell and an empty directory. Every command must succeed. A
 command with the comment `# prints: TEXT` must also print that text. The server under test (ZOO_SERVER, see
 tests/system/lib/servers.py) replaces `zoo-server` and `cargo run --release`.
 
-Each part of the backup guide runs on its own, after the example server or ensemble that it links to.
+If a page has a link named "example server" or "example ensemble", the commands of that section run first.
 
 The examples use fixed ports, so each page gets its own network namespace. If the system forbids that, the ports must be
 free.
@@ -23,6 +23,7 @@ from pathlib import Path
 import pytest
 
 from tests.system import ROOT
+from tests.system.guides.links import GUIDE, anchor_of
 from tests.system.lib.commands import private_loopback
 from tests.system.lib.servers import zoo_binary
 
@@ -43,6 +44,8 @@ def translate(line):
         return "zoo-server &\nzoo-server shell --wait-for-connection ls /"
     command = command.replace("cargo run --release --", "zoo-server")
     assert not command.startswith("cargo "), "add this command to SKIPPED"
+    if "--duration" not in command:
+        command = re.sub(r"zoo-server bench (?!report)\w+", r"\g<0> --duration 200ms --warm-up 0s", command)
     if comment.startswith("prints: "):
         expected = shlex.quote(comment.removeprefix("prints: "))
         return f'output=$({command})\ngrep -qwF -- {expected} <<<"$output"'
@@ -53,35 +56,39 @@ def read(page):
     return Path(ROOT, page).read_text(encoding="utf-8")
 
 
-def sections(text, mark):
-    """The text below each heading of this level, by the heading's anchor."""
-    parts = re.split(rf"(?m)^{mark} (.+)$", text)
-    return {heading.lower().replace(" ", "-"): body for heading, body in zip(parts[1::2], parts[2::2])}
+def with_example(page):
+    """The text of a page, after the example that it links to."""
+    text = read(page)
+    if not (link := re.search(r"\[example\s(?:server|ensemble)\]\((.+?)#(.+?)\)", text)):
+        return text
+    parts = re.split(r"(?m)^## (.+)$", read(page.parent / link[1]))
+    return dict(zip(map(anchor_of, parts[1::2]), parts[2::2]))[link[2]] + text
 
 
-def backup_parts():
-    """The parts of the backup guide that must have commands, each with the text of its example before it."""
-    text = read("src/guide/backup.md")
-    parts = sections(text, "##")
-    examples = sections(parts.pop("try-the-examples"), "###")
-    situations = re.findall(r"(?m)^\| \[[^]]+\]\(#([\w-]+)\)", text.partition("\n## ")[0])
-    assert len(situations) >= 4 and parts.keys() >= set(situations), situations
-    for name, body in parts.items():
-        if name in situations or "```sh" in body:
-            linked = [example for anchor, example in examples.items() if f"(#{anchor})" in body]
-            # Without commands, the test of a situation must fail.
-            yield f"backup.md#{name}", "".join(linked) + body if "```sh" in body else ""
-
-
-SECURITY = sections(read("src/guide/security.md"), "##")
-TEXTS = {
-    "README.md": read("README.md"),
-    # The part "Install" builds packages and needs root. The modules in tests/system/deploy cover it.
-    "operating.md": re.sub(r"(?ms)^## Install\n.*?(?=^## )", "", read("src/guide/operating.md")),
-    "security.md#create-certificates": SECURITY["create-certificates"],
-    "security.md#revoke-a-certificate": SECURITY["use-certificates-for-clients"] + SECURITY["revoke-a-certificate"],
-    **dict(backup_parts()),
+NOT_HERE = {
+    # These need packages, containers or Apache's data. See tests/system/deploy and tests/system/takeover.
+    "develop/pytest.md",
+    "operate/docker.md",
+    "operate/kubernetes-backup.md",
+    "operate/kubernetes.md",
+    "operate/migrate-packages.md",
+    "operate/migrate.md",
+    "start/install.md",
+    # These have their own modules.
+    "operate/secure-ensemble.md",
+    "start/tutorial.md",
+    # Its examples run before other pages.
+    "operate/rehearse.md",
 }
+TEXTS = {"README.md": read("README.md")} | {
+    name: with_example(page)
+    for page in sorted(GUIDE.rglob("*.md"))
+    if (name := str(page.relative_to(GUIDE))) not in NOT_HERE and not name.startswith("internals/") and "\n```sh\n" in read(page)
+}
+
+
+def test_every_emergency_is_rehearsed():
+    assert TEXTS.keys() >= {f"operate/{name}.md" for name in ("undelete", "repair", "lost-quorum", "restore", "snapshots")}
 
 
 def script_of(text):

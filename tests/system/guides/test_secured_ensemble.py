@@ -1,4 +1,4 @@
-"""Follows "Secure an ensemble" in the security guide, and then uses and attacks the result."""
+"""Follows "Secure an ensemble" in the guide, and then uses and attacks the result."""
 
 import re
 
@@ -6,11 +6,11 @@ import pytest
 
 from tests.system import ROOT
 from tests.system.admin.test_prometheus import PROGRAMS
-from tests.system.guides.test_guides import SECURITY, run_examples
+from tests.system.guides.test_guides import read, run_examples
 
 pytestmark = [pytest.mark.curl, pytest.mark.openssl, pytest.mark.xdist_group("default_ports")]
 
-STEPS = SECURITY["secure-an-ensemble"]
+STEPS = read("src/guide/operate/secure-ensemble.md")
 
 # Asks each member for its data as an unlisted observer, and sends it a vote. Only a member's certificate gets an answer.
 ATTACK = """

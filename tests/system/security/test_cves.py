@@ -1,4 +1,4 @@
-"""Attacks from Apache ZooKeeper's security advisories. The table in src/guide/security.md lists them all. Some of their
+"""Attacks from Apache ZooKeeper's security advisories. The table in src/guide/reference/vulnerabilities.md lists them all. Some of their
 tests are in other folders, beside the feature that they attack."""
 
 import re
@@ -43,7 +43,7 @@ BY_ROOT_ACL = KEYS | {"admin.snapshot.enabled": "true", "admin.restore.enabled":
 
 
 def test_each_advisory_has_a_test():
-    rows = re.findall(r"^\| CVE-(\d+)-(\d+) ", Path(ROOT, "src/guide/security.md").read_text(), re.MULTILINE)
+    rows = re.findall(r"^\| CVE-(\d+)-(\d+) ", Path(ROOT, "src/guide/reference/vulnerabilities.md").read_text(), re.MULTILINE)
     sources = (path.read_text() for pattern in ("tests/**/test_*.py", "src/**/*.rs") for path in Path(ROOT).glob(pattern))
     names = (name for text in sources for name in re.findall(r"(?:def test_|fn )\w*cve_\w+", text))
     assert len(set(rows)) >= 20

@@ -40,7 +40,7 @@ EXACT = (
     "zk_auth_failed_count",
     "zk_pending_session_queue",
 )
-# Metrics that dashboards use ("Metric names" in src/guide/compatibility.md). The others are recorded separately.
+# Metrics that dashboards use ("Metric names" in src/guide/reference/metrics.md). The others are recorded separately.
 WATCHED = EXACT + (
     "zk_version",
     "zk_avg_latency",

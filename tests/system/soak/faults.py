@@ -221,7 +221,7 @@ class Faults:
         reconfig(self.ensemble, {victim: usual})
 
     def remove(self, victim, _):
-        """The server returns at once. After a failed election, it might need an operator (see the ensemble guide)."""
+        """The server returns at once. After a failed election, it might need an operator (see the guide)."""
         reconfig(self.ensemble, leaving=[victim])
         reconfig(self.ensemble, {victim: "participant"})
         yield

@@ -57,7 +57,7 @@ pub enum ExportError {
     /// Apache's files cannot mark that either, so the member could win an election and replace the ensemble's data.
     #[error(
         "this member has diverged, and its data could replace the ensemble's after an export; first follow \"Resolve a \
-         diverged member\" in the operating guide"
+         diverged member\" in the guide"
     )]
     Diverged,
     /// A new file cannot be written.

@@ -155,7 +155,7 @@ fn frames() {
     assert_eq!(read_frame(&(FRAME_MAX as i32).to_be_bytes()), Ok(None));
 }
 
-/// Checks the table under "Election notifications" in `src/guide/compatibility.md`.
+/// Checks the table under "Election notifications" in `src/guide/internals/apache.md`.
 #[test]
 fn notifications_of_all_versions() {
     let full = notification(captured::AFTER_28_BYTES);

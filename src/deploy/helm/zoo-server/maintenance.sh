@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs on the operator's machine, and needs only kubectl. The deployment guide has the procedures.
+# Runs on the operator's machine, and needs only kubectl. guide/operate/kubernetes-backup.md has the procedures.
 #
 # The ConfigMap NAME-maintenance holds each new pod in its init container. It is no part of the release, so no upgrade
 # and no rollback can begin a maintenance, or repeat a restore.

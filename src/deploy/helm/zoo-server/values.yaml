@@ -1,4 +1,4 @@
-# The deployment guide explains the chart, in the section "Helm chart".
+# See "Kubernetes" and "The Helm chart" in the guide.
 
 # The number of voters. Change it with `helm upgrade`: `kubectl scale` changes the pods, but not the voters.
 replicaCount: 3
@@ -39,7 +39,7 @@ rbac:
 superUser:
   existingSecret: ""
 
-# TLS between servers. The security guide explains it, in the section "Helm chart".
+# TLS between servers. See "TLS on Kubernetes" in the guide.
 tls:
   # disabled, accepted, preferred or required. An upgrade may move only one step in this list.
   mode: required
@@ -47,7 +47,7 @@ tls:
   # use `helm template` cannot. Give them a Secret with the keys ca.crt and tls-combined.pem.
   existingSecret: ""
 
-# TLS for clients, on port 2281. The security guide explains it, in the section "Helm chart".
+# TLS for clients, on port 2281. See "TLS on Kubernetes" in the guide.
 clientTls:
   # disabled: only the chart's own scripts use that port. accepted: clients may use it too. required: port 2181 is closed
   # to other pods. An upgrade may move only one step in this list.
@@ -88,7 +88,7 @@ persistence:
   storageClass: ""
 
 # The server takes its number of threads from a CPU limit, and rejects new data before it reaches the memory limit.
-# These defaults and the volume hold about half a million small znodes. "Sizing" in the storage guide has the figures.
+# These defaults and the volume hold about half a million small znodes. "Sizing" in the guide has the figures.
 resources:
   requests: {cpu: 250m, memory: 512Mi}
   limits: {memory: 512Mi}

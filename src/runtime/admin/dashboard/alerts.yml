@@ -153,7 +153,7 @@ groups:
           description: >-
             It has committed writes that the leader lacks, so it neither serves nor votes. Decide which data is right.
             If the ensemble's is, stop the member and run `zoo-server discard`. See "Resolve a diverged member" in the
-            operating guide.
+            guide.
 
       - alert: ZooDigestMismatch
         expr: zoo:server:warning{warning="tree_differed"} == 1
@@ -385,7 +385,7 @@ groups:
         annotations:
           summary: "A certificate of {{ $labels.instance }}, or its CA, expires soon. The log names the port."
           description: >-
-            New connections fail after the certificate or its CA has expired. Replace it as the security guide describes.
+            New connections fail after the certificate or its CA has expired. See "Renew a certificate" in the guide.
             If the file is already new, search the log for "cannot reload certificates", and check that the reload is on.
 
       - alert: ZooRevocationListExpiresSoon

@@ -142,7 +142,7 @@ fn the_figures_read_as_sentences() {
 
 #[test]
 fn the_guide_lists_every_state_and_warning() {
-    let guide = include_str!("../../../guide/monitoring.md");
+    let guide = include_str!("../../../guide/reference/health.md");
     for name in State::ALL.map(State::name).into_iter().chain(Warning::ALL.map(Warning::name)) {
         assert!(guide.contains(&format!("| `{name}` |")), "{name}");
     }

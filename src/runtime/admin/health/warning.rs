@@ -171,7 +171,7 @@ impl Warning {
             Self::CertificateExpiring => (
                 "certificate_expiring",
                 "a certificate or its CA expires soon",
-                "Renew it as the security guide describes.",
+                "Renew it as the guide to certificates describes.",
             ),
             Self::RevocationListExpiring => (
                 "revocation_list_expiring",

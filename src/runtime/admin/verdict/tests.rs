@@ -175,10 +175,10 @@ fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
 }
 
 #[test]
-fn the_backup_guide_has_the_section_that_the_advice_names() {
+fn the_guide_has_the_section_that_the_advice_names() {
     let verdict = of_members(&[reported(Health::new(State::Electing)), Finding::Down, Finding::Down]);
     let section = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
-    assert!(include_str!("../../../guide/backup.md").contains(&format!("## {section}\n")));
+    assert!(include_str!("../../../guide/operate/lost-quorum.md").contains(&format!("## {section}\n")));
 }
 
 #[test]

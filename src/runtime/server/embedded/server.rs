@@ -213,7 +213,7 @@ impl ZookeeperServer {
     /// The server's metrics (`mntr`) by name: counts, sizes and latencies. The map is empty while there is no leader.
     ///
     /// For example, `zk_op_setData_latency_p99` and `zk_stage_sync_avg` are latencies in microseconds. See the
-    /// monitoring guide (`zoo_server::guide::monitoring`).
+    /// list in `src/guide/reference/metrics.md`.
     ///
     /// # Errors
     /// [`ErrorKind::NotRunning`] or [`ErrorKind::Io`].

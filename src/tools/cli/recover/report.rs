@@ -88,8 +88,7 @@ pub(super) fn after_accept(args: &RecoverArgs, members: Option<&NewMembers>, fir
     let mut text = format!("The new timeline begins at {first}. The old files are kept as *.replaced.\n");
     let others = members.map(NewMembers::others).unwrap_or_default();
     if others.is_empty() {
-        return text
-            + "Start this server. To add members later, see \"Two of three servers are gone\" in the backup guide.\n";
+        return text + "Start this server. To add members later, see \"Two of three servers are gone\" in the guide.\n";
     }
     let list = args.members.as_ref().map(|list| format!(" --member-list {}", quoted(list))).unwrap_or_default();
     let _ = writeln!(
