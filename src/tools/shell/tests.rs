@@ -105,6 +105,7 @@ fn only_zkcli_ignores_arguments() {
     rejects("addauth digest user hunter2", "Unexpected argument");
     rejects("reconfig -remove 1 -remove 2", "-remove is given twice");
     rejects("get --raw -s /a", "cannot be combined");
+    rejects("get /a --server b", "before the command");
     rejects("printwatches yes", "on|off");
     rejects("lock --wait soon /a -- true", "write it with a unit");
     strict.take_line("close");
