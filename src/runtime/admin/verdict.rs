@@ -141,7 +141,7 @@ impl Ensemble<'_> {
     fn all_serving(&self) -> String {
         match (self.membership.map(|_| self.servers.len()), self.voters()) {
             (None, Some(voters)) if !self.is_standalone() => format!("{voters} of {voters} voters are in the quorum"),
-            (None, _) => "the server serves clients".to_owned(),
+            (None, _) => "ready".to_owned(),
             (Some(1), _) => "the only server is in service".to_owned(),
             (Some(2), _) => "both servers are in service".to_owned(),
             (Some(count), _) => format!("all {count} servers are in service"),

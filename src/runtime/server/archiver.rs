@@ -267,7 +267,7 @@ impl Runner {
                 tracing::warn!(target: "backup", %error, lag_s, advice = error.advice(), "cannot use the store, retrying");
             }
             Some(error) if error.is_damage() || matches!(error, ArchiveError::Lost(_) | ArchiveError::Vanished(_)) => {
-                tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "the archive is not whole");
+                tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "the backup is not intact");
             }
             Some(error) => tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "cannot archive"),
         }

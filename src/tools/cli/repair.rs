@@ -102,7 +102,7 @@ fn summary(repaired: &Repaired, config: &Config) -> String {
         let _ = writeln!(text, "took the transactions after {after} through {through} from {source}");
     }
     let _ = match (is_whole, evident > last) {
-        (true, _) => writeln!(text, "repaired: the data is whole, through {last}"),
+        (true, _) => writeln!(text, "repaired: the data is intact, through {last}"),
         (false, true) => writeln!(text, "repaired through {last}; the transactions through {evident} are LOST"),
         (false, false) => writeln!(text, "repaired through {last}; later transactions, if there were any, are LOST"),
     };

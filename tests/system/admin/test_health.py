@@ -296,4 +296,4 @@ def test_status_of_the_local_server(tmp_path, setting, port):
     )
     done = subprocess.run([*prefix, "bash", "-c", script, zoo_binary(), tmp_path, setting], capture_output=True, text=True)
     row, _, verdict = done.stdout.splitlines()[-3:]
-    assert row.startswith(f"127.0.0.1:{port} ") and verdict == "healthy: the server serves clients", done
+    assert row.startswith(f"127.0.0.1:{port} ") and verdict == "healthy: ready", done

@@ -25,7 +25,7 @@ def test_create_backs_up_a_running_and_a_stopped_server(start_server, tmp_path):
     assert objects(store).items() > before.items(), "objects are only added"
     [(start, end)] = spans(store)
     assert start <= first and end == last
-    assert f"to {last:#x} (20" in backup("list", store) and "the archive is whole" in backup("verify", store)
+    assert f"to {last:#x} (20" in backup("list", store) and "the backup is intact" in backup("verify", store)
 
     damaged = sorted(store.glob("1/log/*"))[-1]
     damaged.write_bytes(damaged.read_bytes()[:-1])

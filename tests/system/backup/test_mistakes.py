@@ -151,7 +151,7 @@ def test_health_says_what_the_store_has(start_server, tmp_path):
 
 def test_an_archive_of_b9780fb1_is_restored_and_continued(new_server, tmp_path):
     subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, "tests/data/archive-b9780fb1.tar.gz")], cwd=tmp_path, check=True)
-    assert "the archive is whole" in backup("verify", tmp_path)
+    assert "the backup is intact" in backup("verify", tmp_path)
     server = new_server(archiving(tmp_path))
     restore(tmp_path, server)
     server.start()

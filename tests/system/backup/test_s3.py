@@ -28,7 +28,7 @@ def test_a_faulty_store_gets_a_whole_archive(new_proxy, s3_store, start_server, 
     server.stop()
     # A command gives up if one request fails six times in a row.
     proxy.fault_rate = 0.1
-    assert "the archive is whole" in backup("verify", s3_store, environment=proxy.environment)
+    assert "the backup is intact" in backup("verify", s3_store, environment=proxy.environment)
     [(_, end)] = spans(s3_store, environment=proxy.environment)
     assert end == last and "hidden-secret" not in server.log()
 

@@ -14,7 +14,7 @@ from tests.system.lib.servers import free_port
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_keys
 
-SERVING = "STATUS=standalone: the server serves clients"
+SERVING = "STATUS=standalone: ready"
 
 
 class Manager:

@@ -53,7 +53,7 @@ def test_life_cycle(m):
     # The server serves as soon as the installation returns.
     m.run("zoo-server status --server 127.0.0.1:2181")
     m.shell("create /kept one")
-    assert m.show("StatusText") == "standalone: the server serves clients"
+    assert m.show("StatusText") == "standalone: ready"
     assert m.run(f"ps -o user:16= -p {m.show('MainPID')}") == "zookeeper"
     assert "Mode: standalone" in m.run("/usr/share/zoo-server/bin/zkServer.sh status")
     assert "one" in m.run("/usr/share/zoo-server/bin/zkCli.sh get /kept")
@@ -139,7 +139,7 @@ def test_ensemble_member(m):
     m.run("systemd-run zoo-server run /srv/2/zoo.cfg -DdataDir=/srv/2")
     for id, folder in ((3, "/var/lib/zoo-server"), (4, "/etc/zoo-server")):
         line = f"server.{id}=127.0.0.1:288{id}:388{id}:observer"
-        m.box.wait_for("a quorum", lambda: m.show("StatusText").endswith("serves clients"))
+        m.box.wait_for("a quorum", lambda: m.show("StatusText").endswith(": ready"))
         m.shell(f"reconfig -add '{line};218{id}'")
         m.box.wait_for("the dynamic file", lambda: m.attempt(f"grep {line} {folder}/zoo.cfg.dynamic.[0-9]*").stdout)
         assert ("dynamicConfigFile=" in m.run("cat /etc/zoo-server/zoo.cfg")) == (folder == "/etc/zoo-server")

@@ -106,7 +106,7 @@ def test_damaged_majority(new_ensemble):
     done = repair(lagging)
     assert done.returncode != 0 and "nothing was changed" in done.stderr, done
     done = repair(follower)
-    assert done.returncode == 0 and "the data is whole" in done.stdout, done
+    assert done.returncode == 0 and "the data is intact" in done.stdout, done
     ensemble.start([leader])
     check_serve(ensemble, ensemble.ids, names)
 

@@ -108,7 +108,7 @@ def test_repair_command(start_server, temp_folder, tmp_path):
         code, said = repair(*words)
         assert code == expected and "nothing was changed" in said and not damaged_files(temp_folder), said
     code, said = repair("--from", tmp_path / "early", "--from", tmp_path / "late")
-    assert code == 0 and "the data is whole" in said and segment.name in damaged_files(temp_folder), said
+    assert code == 0 and "the data is intact" in said and segment.name in damaged_files(temp_folder), said
     server.start()
     writer.check(server)
 
@@ -132,7 +132,7 @@ def test_repair_from_an_archive(start_server, tmp_path):
     server.kill()
     flip_bit_in(used_segments(server.data_folder)[-1], writer.acknowledged[3].encode())
     done = zoo_server("repair", server.config_file, "--from", tmp_path / "archive")
-    assert done.returncode == 0 and "the data is whole" in done.stdout, done
+    assert done.returncode == 0 and "the data is intact" in done.stdout, done
     server.start()
     writer.check(server)
     later = Writer(server)

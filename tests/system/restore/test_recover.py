@@ -19,7 +19,7 @@ RECONFIG = {"reconfigEnabled": "true"}
 def position(ensemble, identity):
     """The epoch and the last zxid that `recover` shows."""
     ensemble[identity].keeps_config = True
-    shown = re.match(rf"server {identity} +epoch (\d+) +last (0x\w+) .* whole\n", succeeds("recover", ensemble[identity].config_file))
+    shown = re.match(rf"server {identity} +epoch (\d+) +last (0x\w+) .* intact\n", succeeds("recover", ensemble[identity].config_file))
     return int(shown.group(1)), int(shown.group(2), 16)
 
 

@@ -147,7 +147,7 @@ def test_what_a_server_serves_is_restored(new_server, tmp_path):
     client = Client(source)
     assert client.create("/new").err == OK
     wait_archived(source, client.last_zxid)
-    assert "is whole" in succeeds("backup", "verify", archive)
+    assert "is intact" in succeeds("backup", "verify", archive)
     target = new_server({"jute.maxbuffer": 4096})
     restore(archive, target)
     target.start()

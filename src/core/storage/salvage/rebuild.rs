@@ -81,7 +81,7 @@ pub enum RepairError {
         reasons: Vec<String>,
     },
     /// The log may have had more records than can be proven.
-    #[error("the log is whole through {last}, but its end is damaged or missing, and may have had later transactions")]
+    #[error("the log is intact through {last}, but its end is damaged or missing, and may have had later transactions")]
     UnknownEnd {
         /// The last zxid that could be recovered.
         last: Zxid,

@@ -108,7 +108,7 @@ impl State {
             Self::ReadOnly => ("read_only", "the server has no leader and serves only read-only clients"),
             Self::LeaseOverdue => ("lease_overdue", "the leader or the quorum does not respond, so writes wait"),
             Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
-            Self::Serving => ("serving", "the server serves clients"),
+            Self::Serving => ("serving", "ready"),
             Self::QuorumStalled => ("quorum_stalled", "too few followers acknowledge writes, so writes wait"),
             Self::DiskFull => ("disk_full", "the disk is full, so writes are refused"),
             Self::MemoryFull => ("memory_full", "memory is nearly full, so writes that add data are refused"),

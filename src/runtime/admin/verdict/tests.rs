@@ -80,7 +80,7 @@ fn independent_servers_are_not_healthy() {
     }
     assert_eq!(of_members(&[leader(), standalone()]).headline(), "Server 2 reports that it is standalone.");
     let same_server = Finding::Reported(Port::Client, Box::new(with(ServingState::Standalone, State::Serving)));
-    assert_eq!(of_addresses(&[standalone(), same_server]), "healthy: the server serves clients");
+    assert_eq!(of_addresses(&[standalone(), same_server]), "healthy: ready");
 }
 
 #[test]

@@ -121,7 +121,7 @@ pub(super) fn verify(args: &InspectArgs) -> Result<ExitCode, Failure> {
     } else {
         found.notes.iter().for_each(|note| print_text(&format!("note: {note}\n")));
         problems.iter().for_each(|problem| print_text(&format!("problem: {problem}\n")));
-        let verdict = if problems.is_empty() { "the archive is whole" } else { "the archive is not whole" };
+        let verdict = if problems.is_empty() { "the backup is intact" } else { "the backup is not intact" };
         print_text(&format!("{verdict}: read {}\n", totals(&found)));
     }
     Ok(if problems.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })

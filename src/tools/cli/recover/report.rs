@@ -40,7 +40,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     let (id, last) = (config.my_id.unwrap_or_default(), data.tree.view().zxid());
     let epoch = data.epochs.current.max(last.epoch()).0;
     let time = data.time.map_or_else(|| "time unknown".to_owned(), utc);
-    let state = doubt(data).map_or_else(|| "whole".to_owned(), |doubt| format!("IN DOUBT: it {doubt}"));
+    let state = doubt(data).map_or_else(|| "intact".to_owned(), |doubt| format!("IN DOUBT: it {doubt}"));
     let mut text = format!("server {id}   epoch {epoch}   last {last}   {time}   {state}\n\n");
     if last == Zxid::ZERO {
         let (problem, advice) = lack_of_data(data);
@@ -52,7 +52,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
             "{text}This member begins a new timeline. To let another member join it, run there:\n  {join}\n"
         );
     }
-    text += "Compare this line on all survivors. Choose a whole one with the highest epoch, and then the highest last zxid.\n";
+    text += "Compare this line on all survivors. Choose an intact one with the highest epoch, and then the highest last zxid.\n";
     text += "Writes that only the lost servers have will be lost.\n";
     text.extend(config.archive.as_ref().map(|store| reach_of(store, last)));
     let flag = if doubt(data).is_some() { " --even-in-doubt" } else { "" };
