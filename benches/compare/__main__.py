@@ -1,4 +1,4 @@
-"""Compares zoo_server with Apache ZooKeeper and etcd on this machine, and writes one HTML report.
+"""Compares zoo-server with Apache ZooKeeper and etcd on this machine, and writes one HTML report.
 
     benches/compare/run                          all parts; about an hour
     benches/compare/run --folder /mnt/nvme/b     with all data on that disk, which needs 25 GiB

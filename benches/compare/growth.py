@@ -347,7 +347,7 @@ class Concurrency(Dimension):
                             (connections * outstanding, max(rates[work, connections, outstanding][kind]))
                             for connections, outstanding in grid
                         )
-                        for kind, name in (("apache", "Apache ZooKeeper"), ("zoo", "zoo_server"))
+                        for kind, name in (("apache", "Apache ZooKeeper"), ("zoo", "zoo-server"))
                     },
                 )
             )

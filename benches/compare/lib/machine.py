@@ -60,7 +60,7 @@ def describe(folder, server_binary, etcd_binary=None):
         "java": _java(),
         "apache": _apache() or "?",
         "etcd": etcd_binary and _said(etcd_binary, "--version").partition("\n")[0].replace(" Version:", ""),
-        "zoo_server": _said(server_binary, "--version") or "?",
+        "zoo-server": _said(server_binary, "--version") or "?",
         "commit": _said("git", "-C", ROOT, "describe", "--always", "--dirty") if IS_BUILT_HERE else "unknown commit",
         "rustc": _said("rustc", "--version") if IS_BUILT_HERE else "unknown compiler",
         "fio": _said("fio", "--version"),
@@ -95,6 +95,6 @@ def in_words(machine, with_load=True):
     return (
         f"{virtual} with {machine['cores']} cores ({machine['processor']}), {machine['memory_gib']:.0f} GiB, "
         f"a disk with {disk['file_system']} (scheduler {disk['scheduler']}, cache {disk['write_cache']}), Linux "
-        f"{machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {etcd}{machine['zoo_server']} "
+        f"{machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {etcd}{machine['zoo-server']} "
         f"({machine['commit']}, {machine['rustc']}){load}{ahead}"
     )

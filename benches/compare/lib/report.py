@@ -9,14 +9,11 @@ from benches.compare.lib.figures import markdown, number, spread
 from benches.compare.lib.sides import HEAP
 from tests.system import ROOT
 
-OURS, APACHE, ETCD = SIDES = ("zoo_server", "Apache ZooKeeper", "etcd")
+OURS, APACHE, ETCD = SIDES = ("zoo-server", "Apache ZooKeeper", "etcd")
 BEGIN, END = "<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
 HEADLINES = [work.LONE_WRITE, work.READS, work.PIPELINED_READS, work.PIPELINED_WRITES, work.PIPELINED_WRITES_THREE]
-LEGEND = (
-    "A cell has the median of the rounds, then the lowest and the highest. "
-    f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
-)
-PRODUCT = "zoo-server"  # OURS is its key in the saved results
+GARBAGE = f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
+LEGEND = f"A cell has the median of the rounds, then the lowest and the highest. {GARBAGE}"
 CHART = "src/guide/images/throughput.svg"
 MISSING = "not measured"
 
@@ -132,31 +129,24 @@ class Report:
             parts += [plot.paragraph(title, "h2"), plot.table(header, [[cell.replace("**", "") for cell in row] for row in rows])]
         for name in self.results["workloads"]:
             parts += [plot.paragraph(name, "h2"), self.throughput_plot(name), self.latency_plot(name)]
-        return plot.page("zoo_server, Apache ZooKeeper and etcd", parts)
+        return plot.page("zoo-server, Apache ZooKeeper and etcd", parts)
 
     def chart(self):
         def rates(workload):
             of = self.results["workloads"].get(workload.name, {})
-            return {PRODUCT if side == OURS else side: median(of[side], FIGURES["Mean"][0]) for side in SIDES if of.get(side)}
+            return {side: median(of[side], FIGURES["Mean"][0]) for side in SIDES if of.get(side)}
 
         groups = {workload.name: of for workload in HEADLINES if (of := rates(workload))}
         return plot.bars("Operations per second. Each workload has its own scale.", groups, number)
 
     def headlines(self):
-        def row(workload, figure, suffix=""):
-            of = self.results["workloads"].get(workload.name, {})
-            return [
-                workload.name + suffix,
-                *(
-                    "overloaded" if of and self.is_overloaded(workload.name, side) else cell(of.get(side), *FIGURES[figure])
-                    for side in SIDES
-                ),
-            ]
-
-        rows = [*(row(workload, "Mean") for workload in HEADLINES), row(work.FIXED_RATE, "p99", ": p99")]
-        facts = self.parts["one"]["machine"]
-        table = markdown(["", PRODUCT, f"{APACHE} {facts['apache']}", facts["etcd"]], rows + self.others()[2])
-        return f"![The rates of the table below, as bars]({CHART})\n\n{table}\n\n{LEGEND}"
+        """The chart, and the medians that are no rates."""
+        name, facts = work.FIXED_RATE.name, self.parts["one"]["machine"]
+        runs = self.results["workloads"].get(name, {})
+        p99 = ["overloaded" if self.is_overloaded(name, side) else cell(runs.get(side), *FIGURES["p99"]) for side in SIDES]
+        rows = [[title, *(text.split(" (")[0] for text in cells)] for title, *cells in [[f"{name}: p99", *p99], *self.others()[2]]]
+        table = markdown(["", OURS, f"{APACHE} {facts['apache']}", facts["etcd"]], rows)
+        return f"![Operations per second, as bars]({CHART})\n\n{table}\n\n{GARBAGE}"
 
     def write_readmes(self):
         for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):

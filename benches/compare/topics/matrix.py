@@ -1,4 +1,4 @@
-"""What a sick member costs the holders of locks, beside Apache. Also prints the table for the protocol guide."""
+"""What a sick member costs the holders of locks, beside Apache."""
 
 from concurrent.futures import ThreadPoolExecutor
 

@@ -201,7 +201,8 @@ fn the_reference_of_commands_is_current() {
     for (path, command) in all {
         page += &format!("\n## {path}\n\n{}\n\n", markdown(command.get_about()));
         let mut names = Vec::new();
-        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set() && arg.get_long() != Some("help")) {
+        let is_inherited = |arg: &Arg| arg.get_long() == Some("help") || arg.is_global_set() && path.contains(' ');
+        for arg in command.get_arguments().filter(|arg| !arg.is_hide_set() && !is_inherited(arg)) {
             let (name, text) = (format!("--{}", arg.get_long().unwrap_or_default()), item(arg));
             if options.get(&name).is_some_and(|uses| uses.len() > 2 && uses.iter().all(|other| item(other) == text)) {
                 shared.insert(text);

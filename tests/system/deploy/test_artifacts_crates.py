@@ -38,5 +38,6 @@ def test_cargo_install(tmp_path):
     (home / "config.toml").write_text(f'source.crates-io.replace-with = "folder"\nsource.folder.directory = "{registry}"\n')
 
     command = dist.guide_commands("Install with cargo").splitlines()[0].split()
-    run(*command, "--debug", cwd=tmp_path, env=os.environ | {"CARGO_HOME": str(home), "CARGO_PROFILE_DEV_DEBUG": "0"})
+    # The guide's profile must be in the packaged crate. Without optimization, it compiles faster.
+    run(*command, cwd=tmp_path, env=os.environ | {"CARGO_HOME": str(home), "CARGO_PROFILE_DIST_OPT_LEVEL": "0"})
     dist.serves_kazoo(Server("zoo", binary=str(home / "bin/zoo-server")))

@@ -90,9 +90,13 @@ def scene(command, new_ensemble, cleanup, tmp_path):
     return Scene(new_ensemble(config={"maxSessionTimeout": 6000}), command, cleanup, tmp_path)
 
 
-def test_the_programs_are_short():
-    lengths = {file.name: file.read_text().count("\n") for file in RECIPES.iterdir() if file.suffix in (".py", ".rs")}
-    assert len(lengths) == 10 and max(lengths.values()) <= 60, lengths
+def test_the_pages_show_the_programs():
+    """They have copies, because GitHub does not expand mdBook's includes."""
+    programs = [file for file in RECIPES.iterdir() if file.suffix in (".py", ".rs")]
+    assert len(programs) == 10
+    for file in programs:
+        assert file.read_text().count("\n") <= 60, file
+        assert f"\n{file.read_text()}```\n" in file.with_suffix(".md").read_text(), f"copy {file.name} into its page"
 
 
 def test_configuration(scene):

@@ -13,9 +13,8 @@ def until(condition):
 AFTER = {
     "watch -R -d /shop &": "> events &" + until("grep 'Watching /shop' events"),
     "set /shop/config/color green": until("grep 'NodeDataChanged.*green' events"),
-    # A watch misses the changes while it is disconnected.
-    "# prints: leads": until("! tail -n 1 events | grep Disconnected"),
-    "set /shop/config/color red": until("grep 'NodeDataChanged.*red' events"),
+    # A watch misses a change while it reconnects. A reader is not that fast.
+    "set /shop/config/color red": "\nuntil grep 'NodeDataChanged.*red' events; do zoo-server shell set /shop/config/color red; done",
 }
 
 

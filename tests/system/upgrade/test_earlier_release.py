@@ -182,4 +182,5 @@ def test_keys_are_still_documented():
     if before.returncode != 0:
         pytest.skip(f"needs the commit {EARLIER}: use a clone with its history")
     assert len(keys(before.stdout)) > 100
-    assert keys(before.stdout) - keys(Path(ROOT, "src/guide/reference/configuration.md").read_text()) == set()
+    # No release has had zoo.spin.
+    assert keys(before.stdout) - keys(Path(ROOT, "src/guide/reference/configuration.md").read_text()) <= {"zoo.spin"}

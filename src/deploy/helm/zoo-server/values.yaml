@@ -58,7 +58,7 @@ clientTls:
   # Further CLIENT_JVMFLAGS of the chart's scripts, such as a JAAS file in extraVolumes if clients must use SASL.
   scriptFlags: ""
 
-# Continuous archiving, so that any second can be restored. The backup guide explains it.
+# Continuous archiving, so that any second can be restored. See "Archiving on Kubernetes" in the guide.
 backup:
   # Empty turns archiving off. Either s3://BUCKET/PREFIX, or a directory on a volume that all pods share (extraVolumes).
   # Each ensemble needs a store of its own.
