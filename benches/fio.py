@@ -139,7 +139,7 @@ class Bench:
             except OSError:
                 return "?"
 
-        kind = subprocess.run(["stat", "-f", "-c", "%T", self.folder], capture_output=True, text=True).stdout.strip()
+        kind = subprocess.check_output(["df", "--output=fstype", self.folder], text=True).split()[-1]
         fio = subprocess.run(["fio", "--version"], capture_output=True, text=True).stdout.strip()
         priority = "real-time priority" if self.chrt else "no real-time priority: not allowed here"
         return (
