@@ -195,6 +195,7 @@ def test_report_plots_latency_against_throughput(server, tmp_path):
     for run, is_sustained in zip(runs, (True, True, False, False), strict=True):
         run["sustained"] = is_sustained
     runs[0]["timeline"] = [[0, 1000, 200, 300, 400], [1, 0, 0, 0, 0]]
+    runs[0]["lateness_us"]["p99"] = 777_000
     file.write_text(json.dumps(runs))
     bench("report", file, "-o", page)
     dom, said = browse(page, tmp_path, "--enable-logging=stderr", "--dump-dom")
@@ -203,6 +204,7 @@ def test_report_plots_latency_against_throughput(server, tmp_path):
     shown.feed(dom)
     assert [path.count("L") for _, path in shown.paths["sweep"]] == [3]
     assert "L" not in shown.paths["latency"][0][1], "a second without answers has no latency"
+    assert "777 ms" in shown.cells, "the send delay is missing"
     environment = runs[0]["environment"]
     assert {"get: the highest sustained rate is 3,000 /s.", environment["machine"], environment["servers"][0]["version"]} <= set(
         shown.cells

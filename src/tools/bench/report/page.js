@@ -138,7 +138,8 @@
     for (const { run, name, steps } of sweeps) {
       const rates = steps.filter((step) => step.sustained).map((step) => step.options.rate);
       const verdict = rates.length ? `the highest sustained rate is ${Math.max(...rates).toLocaleString("en-US")} /s` : "no rate was sustained";
-      document.getElementById("sustained").append(el("div", {}, swatch(run), `${name}: ${verdict}.`));
+      const advice = rates.length === steps.length ? " Try higher rates to find the limit." : "";
+      document.getElementById("sustained").append(el("div", {}, swatch(run), `${name}: ${verdict}.${advice}`));
     }
   }
 
@@ -150,6 +151,7 @@
       started: (run) => new Date(run.started * 1000).toISOString().replace("T", " ").slice(0, 19) + " UTC",
       seconds: (run) => run.seconds.toFixed(2), operations: (run) => grouped(run.operations),
       "load generator CPU (cores)": (run) => (run.generator_cores || 0).toFixed(2),
+      "load generator's send delay (p99, part of the latency)": (run) => run.lateness_us && time(run.lateness_us.p99),
     };
     table.append(row("th", "", ...runs.map((run, i) => el("th", {}, swatch(i), run.name))));
     for (const [name, value] of Object.entries(about)) table.append(row("td", name, ...runs.map((run) => text(value(run)))));
