@@ -28,7 +28,7 @@ def read_workers():
     return sorted(client.get_children("/workers", watch=lambda event: changed.set()))
 
 
-client.start()
+client.start(timeout=None)
 threading.Thread(target=send_requests, daemon=True).start()
 while True:
     workers = client.retry(read_workers)

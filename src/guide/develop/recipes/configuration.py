@@ -13,7 +13,7 @@ def apply(data, stat):
     print("color:", (data or b"").decode(errors="replace") if stat else "default", flush=True)
 
 
-client.start()
+client.start(timeout=None)
 # DataWatch reads and watches again after each change, and in each new session.
 client.DataWatch("/color", apply)
 signal.pause()

@@ -29,7 +29,7 @@ def lead(path):
         time.sleep(0.5)
 
 
-client.start()
+client.start(timeout=None)
 while True:
     print("standing by", flush=True)
     lock = client.Lock("/election")

@@ -10,7 +10,7 @@ fn lead(client: &Client) -> Result<Infallible, Error> {
     println!("standing by");
     let lock = client.lock("/election")?;
     loop {
-        // This waits while no quorum answers, and fails if the leadership is lost.
+        // This waits out a failover. It fails if the leadership is lost, or after a long time without a quorum.
         client.retry(|| lock.confirm())?;
         println!("leading with token {}", lock.token()); // one step of your work
         thread::sleep(Duration::from_millis(500));

@@ -26,7 +26,7 @@ def take_number(lock):
     return number
 
 
-client.start()
+client.start(timeout=None)
 while True:
     lock = client.Lock("/locks/counter")
     try:

@@ -21,7 +21,7 @@ def read_workers():
     return sorted(client.get_children("/workers", watch=lambda event: changed.set()))
 
 
-client.start()
+client.start(timeout=None)
 while True:
     workers = client.retry(read_workers)
     if name in workers:
