@@ -39,15 +39,20 @@ def class_path(*artifacts, boms=(), without=()):
     pom = _pom(artifacts, boms, without)
     project = FOLDER / "projects" / hashlib.sha256(pom.encode()).hexdigest()[:16]
     result = project / "class-path"
-    if not result.exists():
+    if not _is_usable(result):
         project.mkdir(parents=True, exist_ok=True)
         # Maven 3.8 does not lock its repository.
         with open(FOLDER / "lock", "w") as lock:
             fcntl.flock(lock, fcntl.LOCK_EX)
-            if not result.exists():
+            if not _is_usable(result):
                 print(f"downloading {artifacts[0]} and its dependencies", flush=True)
                 _resolve(project, pom).rename(result)
     return result.read_text()
+
+
+def _is_usable(result):
+    """The paths are absolute, so they break when the clone moves."""
+    return result.exists() and all(Path(jar).exists() for jar in result.read_text().split(":"))
 
 
 def _resolve(project, pom):
