@@ -24,9 +24,14 @@ def with_unit(value, unit):
     return f"{number(value)} {unit}".strip()
 
 
+def only_median(values, unit=""):
+    """Formats the median: 2.5 ms."""
+    return f"{number(statistics.median(values))} {unit}".strip()
+
+
 def spread(values, unit=""):
     """Formats the median, the lowest and the highest: 2.5 ms (2.1 to 13). The unit is fixed, so that cells can be compared."""
-    median = f"{number(statistics.median(values))} {unit}".strip()
+    median = only_median(values, unit)
     return f"{median} ({number(min(values))} to {number(max(values))})" if len(values) > 1 else median
 
 

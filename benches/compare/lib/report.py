@@ -5,7 +5,7 @@ from pathlib import Path
 
 from benches.compare.lib import machine, plot, threads
 from benches.compare.lib import workloads as work
-from benches.compare.lib.figures import markdown, number, spread
+from benches.compare.lib.figures import markdown, number, only_median, spread
 from benches.compare.lib.sides import HEAP
 from tests.system import ROOT
 
@@ -36,12 +36,12 @@ def median(runs, figure):
     return statistics.median(map(figure, runs))
 
 
-def cell(runs, figure, unit):
+def cell(runs, figure, unit, form=spread):
     if not runs:
         return MISSING
     values = [figure(run) for run in runs]
     # A round without any response reports a latency of 0.
-    return spread(values, unit) if all(values) or unit != "ms" else "no response"
+    return form(values, unit) if all(values) or unit != "ms" else "no response"
 
 
 def typical(runs):
@@ -85,9 +85,9 @@ class Report:
         ]
         return "Throughput and latency", ["Workload", "Server", *FIGURES], rows
 
-    def others(self):
+    def others(self, form=spread):
         rows = [
-            [name, *(cell(of.get(side), float, unit) for side in SIDES)]
+            [name, *(cell(of.get(side), float, unit, form) for side in SIDES)]
             for table, unit in (("memory", "MiB"), ("pauses", "s"))
             for name, of in self.results[table].items()
         ]
@@ -143,8 +143,8 @@ class Report:
         """The chart, and the medians that are no rates."""
         name, facts = work.FIXED_RATE.name, self.parts["one"]["machine"]
         runs = self.results["workloads"].get(name, {})
-        p99 = ["overloaded" if self.is_overloaded(name, side) else cell(runs.get(side), *FIGURES["p99"]) for side in SIDES]
-        rows = [[title, *(text.split(" (")[0] for text in cells)] for title, *cells in [[f"{name}: p99", *p99], *self.others()[2]]]
+        p99 = ["overloaded" if self.is_overloaded(name, side) else cell(runs.get(side), *FIGURES["p99"], only_median) for side in SIDES]
+        rows = [[f"{name}: p99", *p99], *self.others(only_median)[2]]
         table = markdown(["", OURS, f"{APACHE} {facts['apache']}", facts["etcd"]], rows)
         return f"![Operations per second, as bars]({CHART})\n\n{table}\n\n{GARBAGE}"
 
