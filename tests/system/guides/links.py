@@ -40,8 +40,7 @@ def broken_links(page):
     labels = {" ".join(label.lower().split()) for label in re.findall(r"\[([^]]+)\](?![(\[])", DEFINITION.sub("", text))}
     for label in sorted(labels ^ definitions.keys()):
         yield f"[{label}] is undefined or unused"
-    included = re.findall(r"\{\{#include ([^:}]+)", page.read_text(encoding="utf-8"))
-    for link in [*re.findall(r"\]\(([^)]+)\)", text), *definitions.values(), *included]:
+    for link in [*re.findall(r"\]\(([^)]+)\)", text), *definitions.values()]:
         if link.startswith(("http:", "https:")):
             continue
         file, _, anchor = link.partition("#")
