@@ -5,12 +5,12 @@ import os
 import signal
 import subprocess
 import sys
-import time
 from pathlib import Path
 
 import pytest
 
 from tests.system import ROOT
+from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.wait import wait_for
 
@@ -99,6 +99,22 @@ def test_the_pages_show_the_programs():
         assert f"\n{file.read_text()}```\n" in file.with_suffix(".md").read_text(), f"copy {file.name} into its page"
 
 
+@pytest.mark.full
+def test_each_program_waits_for_a_quorum_at_its_start(scene):
+    scene.ensemble.kill(scene.leader)
+    worker, balancer, reader = scene.start("membership", "a"), scene.start("balancing"), scene.start("configuration")
+    holder, candidate = scene.start("lock"), scene.start("election")
+    # By default, kazoo gives up after 15 s, and a request in Rust after the session timeout.
+    with pytest.raises(subprocess.TimeoutExpired):
+        candidate.process.wait(timeout=25)
+    scene.ensemble.start([scene.leader])
+    worker.shows("workers: a")
+    balancer.shows("request to a")
+    reader.shows("color: default")
+    holder.next_number()
+    candidate.next_number()
+
+
 def test_configuration(scene):
     reader = scene.start("configuration")
     reader.shows("color: default")
@@ -125,12 +141,19 @@ def test_membership(scene):
         worker.shows("workers: a b c")
 
 
+def delete_holder(client):
+    """Returns whether the lock had a holder. That program works on, so only its `check` can stop its write."""
+    queue = sorted(client.children("/locks/counter"), key=lambda name: name[-10:])
+    return queue and client.delete(f"/locks/counter/{queue[0]}") == OK
+
+
 def test_lock(scene):
     a, b = scene.start("lock"), scene.start("lock")
     a.next_number()
-    b.next_number()
-    # This aims the freeze between the read and the write of `a`. A miss cannot fail the test.
-    time.sleep(0.2)
+    with Client(scene.ensemble[scene.leader]) as client:
+        for _ in range(3):
+            b.next_number()
+            wait_for("the holder loses the lock", lambda: delete_holder(client))
     with scene.expired(a):
         taken = b.next_number()
     wait_for("`a` has the lock again", lambda: max(a.numbers()) > taken)
