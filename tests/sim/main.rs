@@ -117,6 +117,7 @@ fn seeds() {
             total.expired,
             total.outlasted,
             total.kept_trees,
+            total.defragmenting,
             total.dead_clients,
             total.freed,
             total.reloads,

@@ -717,8 +717,13 @@ impl World {
                 self.wake_log(server);
             }
         }
+        // With the smallest steps, the deletes of a simulated tree are enough.
+        let step_bytes = if self.plan.seed % 2 == 1 { 1 } else { 1 << 20 };
         let Some(process) = self.process(server) else { return };
+        process.replica.reclaim();
+        let is_defragmented = process.replica.defragment(step_bytes);
         process.replica.end_turn(now);
+        self.stats.defragmenting += u64::from(!is_defragmented);
         self.perform_actions(server);
         self.grant_lease(server);
         self.set_timer(server);

@@ -247,6 +247,8 @@ pub struct Stats {
     pub outlasted: u64,
     /// The truncations that needed no reload, because the member had kept its connections.
     pub kept_trees: u64,
+    /// The turns in which a replica was defragmenting its tree.
+    pub defragmenting: u64,
     /// The sessions that had to end in time because their clients died.
     pub dead_clients: u64,
     /// Configurations that took effect, excluding the first.
@@ -308,6 +310,7 @@ impl Stats {
         self.expired += other.expired;
         self.outlasted += other.outlasted;
         self.kept_trees += other.kept_trees;
+        self.defragmenting += other.defragmenting;
         self.dead_clients += other.dead_clients;
         self.reconfigured += other.reconfigured;
         self.joiners_restarted += other.joiners_restarted;

@@ -80,7 +80,7 @@ use crate::quorum::Membership;
 use crate::session::{Owner, SessionError, Sessions, negotiate};
 use crate::time::{Instant, WallTime};
 use crate::tree::ephemeral_type::OwnerOptions;
-use crate::tree::{Applied, Change, SharedStr, Tree, Version, View};
+use crate::tree::{Applied, Change, Defragmentation, SharedStr, Tree, Version, View};
 use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::error_code::ErrorCode;
@@ -342,6 +342,11 @@ impl Pipeline {
     /// See [`Tree::reclaim`].
     pub fn reclaim(&mut self, nodes_min: usize) -> bool {
         self.tree.reclaim(nodes_min)
+    }
+
+    /// See [`Tree::defragment`].
+    pub fn defragment(&mut self, step_bytes: u64) -> Defragmentation {
+        self.tree.defragment(step_bytes)
     }
 
     /// The sessions.

@@ -8,12 +8,14 @@
 //! every [`CHECK_AFTER_BYTES`] bytes written to the log.
 //!
 //! Deleted znodes may share their pages with others that remain. The kernel cannot take such memory back, and only
-//! data of a similar size can reuse it. So it may make up half of the reserve at most.
+//! data of a similar size can reuse it. So it may make up half of the reserve at most. After a large cleanup,
+//! [defragmentation](crate::tree::Tree::defragment) empties most of those pages.
 //!
 //! A learner cannot reject committed writes. Instead, it leaves the ensemble for a while when its free memory is almost
 //! used up ([`STEP_DOWN_DIVISOR`]). The other members continue without it.
 
 use super::common::Common;
+use crate::tree::ZNODE_BYTES;
 
 /// The *reserve* is memory that is kept free for responses, batches and snapshots. Its size is the memory limit divided
 /// by this number, but at most `RESERVE_BYTES_MAX`.
@@ -23,8 +25,6 @@ const RESERVE_BYTES_MAX: u64 = 1 << 30;
 const RESUME_DIVISOR: u64 = 4;
 /// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`.
 const STEP_DOWN_DIVISOR: u64 = 8;
-/// Approximate memory per znode, excluding path and data.
-const ZNODE_BYTES: u64 = 160;
 /// What a load needs per znode until the tree is complete. A start, a snapshot from the leader and a truncation all load
 /// the tree. The server has no clients then, so the reserve covers this up to about 25 million znodes.
 const LOAD_BYTES_PER_ZNODE: u64 = 40;
@@ -73,8 +73,6 @@ impl MemoryReport {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_low: bool,
-    /// The size of the tree and the used memory, in bytes, before the deletes whose memory has not come back.
-    before_deletes: (u64, u64),
     /// The total number of bytes that had been passed to the log when memory use was last measured.
     log_consumed: u64,
 }
@@ -91,29 +89,16 @@ impl Memory {
         common.space().consumed().abs_diff(self.log_consumed) >= CHECK_AFTER_BYTES
     }
 
-    /// By how much the tree has shrunk more than the used memory. The allocator misses most holes in pages that another
-    /// thread has filled, and other threads load the tree.
-    const fn holes(&mut self, data: u64, used: u64) -> u64 {
-        let (data_before, used_before) = self.before_deletes;
-        let holes = data_before.saturating_sub(data).saturating_sub(used_before.saturating_sub(used));
-        if holes == 0 {
-            self.before_deletes = (data, used);
-        }
-        holes
-    }
-
     /// Tells the pipeline to refuse writes that add data while free memory is low. Returns true if memory is almost
     /// exhausted, in which case a learner must leave the ensemble.
     pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport) -> bool {
         let MemoryReport { used, limit, .. } = report;
         let view = common.pipeline().view();
-        let data = view.approximate_data_size() + view.node_count() as u64 * ZNODE_BYTES;
+        let (znodes, data) = (view.node_count() as u64, view.approximate_memory());
         self.log_consumed = common.space().consumed();
         let free = report.free();
         common.snapshots_mut().note_memory(data, free);
-        let reserve = reserve(limit);
-        let report = MemoryReport { reusable: report.reusable.max(self.holes(data, used)), ..report };
-        let is_low = report.lacks(wanted_free(limit, common.pipeline().view().node_count() as u64, self.is_low));
+        let is_low = report.lacks(wanted_free(limit, znodes, self.is_low));
         if is_low != self.is_low {
             if is_low {
                 tracing::error!(
@@ -130,7 +115,7 @@ impl Memory {
             self.is_low = is_low;
             common.pipeline_mut().refuse_growth(is_low);
         }
-        free < reserve / STEP_DOWN_DIVISOR
+        free < reserve(limit) / STEP_DOWN_DIVISOR
     }
 }
 

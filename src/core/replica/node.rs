@@ -19,7 +19,7 @@ use crate::storage::core::Report;
 use crate::storage::epochs::Epochs;
 use crate::storage::snapshot::Growth;
 use crate::time::Instant;
-use crate::tree::{AHEAD_MAX, Version};
+use crate::tree::{AHEAD_MAX, Defragmentation, Version};
 use crate::wire::trust::Trust;
 use crate::zab::{History, LearnerStatus};
 
@@ -289,6 +289,22 @@ impl Replica {
     pub fn reclaim(&mut self) -> bool {
         const NODES: usize = 4096;
         self.common.pipeline_mut().reclaim(NODES)
+    }
+
+    /// Takes a step of [`Tree::defragment`](crate::tree::Tree::defragment). Returns true if no work remains. Call
+    /// [`Self::end_turn`] next.
+    pub fn defragment(&mut self, step_bytes: u64) -> bool {
+        if let Mode::Member(member) = &mut self.mode
+            && !member.prepare_to_defragment(&self.common)
+        {
+            return true;
+        }
+        let step = self.common.pipeline_mut().defragment(step_bytes);
+        if step == Defragmentation::Moved {
+            // The shards hold the originals until they get a new version.
+            self.common.open_mut().note_applied();
+        }
+        step == Defragmentation::Idle
     }
 
     /// Running totals of the replica's work. They are cheap enough to read in every turn.

@@ -243,6 +243,8 @@ impl Loader {
         });
         subjects.iter().for_each(|subject| tree.load_quota(subject));
         tree.head.zxid = zxid;
+        // The log after the snapshot may delete much of this.
+        tree.defragmenter.note_size(&tree.head);
         Ok(tree)
     }
 }

@@ -14,6 +14,7 @@
 //! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
 //! | [`succession`](self) | whether one state can be a successor of another |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
+//! | `defragment` | moves the znodes that remain after a cleanup, so that the memory returns to the kernel |
 //! | [`znode`](self) | `Znode`; its stored metadata is in the `stat` module |
 //! | `subtrees` | the number and size of each znode's descendants, for quotas and `getAllChildrenNumber` |
 //! | [`digest`] [`quota`] [`ephemeral_type`] `acl_table` `acl_index` `ip_range` | digests, quotas, znode types, ACLs |
@@ -29,6 +30,7 @@
 
 mod acl_index;
 mod acl_table;
+mod defragment;
 pub mod digest;
 pub mod ephemeral_type;
 mod ip_range;
@@ -48,6 +50,7 @@ mod writer;
 mod znode;
 
 pub use acl_table::{AclEntry, AclId};
+pub use defragment::Defragmentation;
 pub use ip_range::IpRange;
 pub use load::{Both, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, Cursor, SharedBytes, SharedStr};
@@ -55,6 +58,6 @@ pub use prefetch::guess_path;
 pub use stat::StatPersisted;
 pub use subtrees::LARGE;
 pub use succession::Outline;
-pub use view::{Descent, Version, View, Walk};
+pub use view::{Descent, Version, View, Walk, ZNODE_BYTES};
 pub use writer::{Applied, AppliedSub, Change, Options, Tables, Tree};
 pub use znode::{LIST_BYTES_HIGH, SEQUENCE_HIGH, Znode};

@@ -3,6 +3,7 @@
 //! `rules` checks the rules of each transaction, and `model` compares random transactions against a simple model.
 //! `load` loads a tree in parts, and `oracle` replays a log that Apache's server wrote.
 
+mod defragment;
 mod load;
 mod model;
 mod oracle;

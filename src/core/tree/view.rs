@@ -13,6 +13,9 @@ use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
+/// Approximate memory per znode, excluding path and data.
+pub const ZNODE_BYTES: u64 = 160;
+
 /// A readable state of the tree.
 pub struct View {
     pub(super) seed: u64,
@@ -93,6 +96,11 @@ impl View {
     /// The total size of all znodes: data in bytes, plus paths in UTF-16 units, as in Java.
     pub fn approximate_data_size(&self) -> u64 {
         self.data_size
+    }
+
+    /// About how many bytes of memory the znodes take.
+    pub fn approximate_memory(&self) -> u64 {
+        self.data_size + self.node_count() as u64 * ZNODE_BYTES
     }
 
     /// The number of ephemeral znodes.

@@ -12,6 +12,7 @@ use std::mem::take;
 use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, Interner};
+use super::defragment::{Defragmentation, Defragmenter};
 use super::digest::{History, ZxidDigest};
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
 use super::map::{AHEAD_MAX, Heap, HeapStats, Map, SharedBytes, SharedStr};
@@ -138,6 +139,7 @@ pub struct Tree {
     pub(super) options: Options,
     history: History,
     pub(super) subtrees: Subtrees,
+    pub(super) defragmenter: Defragmenter,
     /// The number of new versions that do not call `reclaim`, because its last call had to visit many old ones.
     reclaims_to_skip: usize,
     /// The number of retired map nodes (replaced but not yet freed) after the last `reclaim`.
@@ -203,6 +205,7 @@ impl Tree {
             options,
             history: History::default(),
             subtrees: Subtrees::default(),
+            defragmenter: Defragmenter::default(),
             reclaims_to_skip: 0,
             retired_before: 0,
             ttl_counts: (0, 0),
@@ -271,6 +274,12 @@ impl Tree {
         self.reclaims_to_skip = self.heap.versions() / VISITS_PER_VERSION;
         self.retired_before = self.heap.stats().retired_nodes;
         is_all
+    }
+
+    /// Moves znodes with about `step_bytes` of memory to new allocations, if the tree has shrunk by much. Call this
+    /// regularly, after [`Self::reclaim`]. A step waits until the originals of the one before are freed.
+    pub fn defragment(&mut self, step_bytes: u64) -> Defragmentation {
+        self.defragmenter.step(&mut self.head, &mut self.heap, step_bytes)
     }
 
     /// Whether a version is still held. Dropping the tree then frees next to no memory.

@@ -363,6 +363,13 @@ impl Children {
         Some(*subtree)
     }
 
+    /// Makes a child's entry refer to `path`, which is a copy of its path.
+    pub(super) fn replace_path(&mut self, heap: &mut Heap, path: &SharedStr) {
+        if let Some(child) = self.0.as_deref_mut().and_then(|(names, ..)| names.get_mut(heap, name_in(path))) {
+            child.0 = path.clone();
+        }
+    }
+
     /// Returns a second handle to the same child names, without copying them (see [`Map::share`]).
     fn share(&self) -> Self {
         self.present().map_or_else(Self::default, |(names, subtree, bytes)| Self::new(names.share(), *subtree, *bytes))

@@ -39,6 +39,14 @@ def wait_accepting(client):
     wait_for("writes are accepted again", lambda: client.create("/again").err == OK, RELEASE_SECONDS_MAX)
 
 
+def wait_shrunk(server, mib):
+    wait_for(
+        lambda: f"the server shrinks from {server.memory('RssAnon'):.0f} MiB to {mib:.0f} MiB",
+        lambda: server.memory("RssAnon") < mib,
+        RELEASE_SECONDS_MAX,
+    )
+
+
 @pytest.mark.parametrize("shards", [1, 8])
 def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, shards):
     server = start_server(CONFIG | {"zoo.shards": shards})
@@ -50,11 +58,45 @@ def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, 
     assert all(reader.take().err == OK for reader in readers * 4)
     assert server.memory("RssAnon") > empty + 64
     assert apply(client, deletes(PATHS), 150) == 150
-    wait_for(
-        lambda: f"the server shrinks from {server.memory('RssAnon'):.0f} MiB to about {empty:.0f} MiB",
-        lambda: server.memory("RssAnon") < empty + 16,
-        RELEASE_SECONDS_MAX,
-    )
+    wait_shrunk(server, empty + 16)
+
+
+@pytest.mark.parametrize("shards", [1, pytest.param(8, marks=pytest.mark.full)])
+def test_the_memory_returns_although_each_page_keeps_a_znode(start_server, shards):
+    """After a start from a snapshot, that is so for every cleanup."""
+    server = start_server(CONFIG | {"zoo.shards": shards})
+    client, empty = Client(server), server.memory("RssAnon")
+    assert apply(client, creates(PATHS), 150) == 150
+    grown = server.memory("RssAnon") - empty
+    assert apply(client, deletes(set(PATHS) - set(PATHS[::10])), 150) == 150
+    wait_shrunk(server, empty + grown / 3)
+    assert client.get("/small-00149-990").data == bytes(300)
+
+
+@pytest.mark.parametrize("shards", [pytest.param(1, marks=pytest.mark.full), 8])
+def test_the_memory_returns_on_every_idle_member(new_ensemble, shards):
+    ensemble = new_ensemble(config=CONFIG | {"zoo.shards": shards, "tickTime": 2000})
+    client = Client(ensemble[ensemble.start()])
+    assert apply(client, creates(PATHS), 200) == 200
+    # From now on, the history of recent writes stays at its limit.
+    full = {member: member.memory("RssAnon") for member in ensemble.members.values()}
+    assert apply(client, deletes(set(PATHS) - set(PATHS[::10])), 200) == 200
+    for member, mib in full.items():
+        wait_shrunk(member, mib - 50)
+
+
+@pytest.mark.full
+@pytest.mark.cgroups
+@pytest.mark.parametrize("shards", [1, 8])
+def test_large_values_use_the_memory_of_a_cleanup_after_a_restart(cgroup, start_server, shards):
+    server = start_server(CONFIG | {"zoo.shards": shards}, launch=cgroup(LIMIT_MIB * MIB))
+    groups = apply(Client(server), creates(PATHS))
+    server.stop()
+    server.start()
+    client = Client(server)
+    assert apply(client, deletes(set(PATHS) - set(PATHS[::10])), groups) == groups
+    wait_shrunk(server, LIMIT_MIB / 3)
+    assert LIMIT_MIB * MIB / 3 < apply(client, LARGE) * len(LARGE) < LIMIT_MIB * MIB
 
 
 @pytest.mark.parametrize(

@@ -277,6 +277,19 @@ impl Member {
         }
     }
 
+    /// Returns whether the newest state of the tree may be published without a transaction.
+    pub(crate) fn prepare_to_defragment(&mut self, common: &Common) -> bool {
+        match &mut self.role {
+            Role::Settling | Role::Looking(_) => false,
+            Role::Leading(leading) => {
+                leading.refresh_committed_version(common);
+                // A transfer waits until no batch is left.
+                leading.is_established() && !leading.is_transferring()
+            }
+            Role::Following(following) => following.is_serving(),
+        }
+    }
+
     /// Saves how far the history is known to be committed (S3).
     pub(crate) fn prepare_to_stop(&mut self, common: &mut Common) {
         if self.role.has_leader() && self.serving_state() != ServingState::Looking {

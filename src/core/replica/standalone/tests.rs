@@ -18,7 +18,7 @@ use crate::tree::{self, Tree};
 use crate::wire::acl::{Acl, AclList, Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
-use crate::wire::request::{CreateRequest, PathVersionRequest, SetDataRequest};
+use crate::wire::request::{CreateRequest, SetDataRequest};
 
 mod session_close;
 
@@ -428,22 +428,4 @@ fn writes_are_refused_while_memory_is_short_and_resume_when_there_is_more() {
         write(&mut replica, at(1), session, xid, OpCode::CREATE, body);
     }
     assert!(replica.is_memory_check_due(), "heavy writes trigger a measurement before the next tick");
-
-    // Deleted znodes leave holes, even if the allocator reports none.
-    create_at(&mut replica, GIB / 2);
-    create_at(&mut replica, GIB / 5 * 4);
-    assert_eq!(create_at(&mut replica, GIB / 10 * 7), [ErrorCode::SYSTEM_ERROR.0]);
-    for xid in 100..130 {
-        let mut body = Vec::new();
-        PathVersionRequest { path: format!("/{xid}").into(), version: -1 }.encode(&mut body);
-        write(&mut replica, at(1), session, xid, OpCode::DELETE, body);
-    }
-    create_at(&mut replica, GIB / 10 * 7);
-    assert_eq!(create_at(&mut replica, GIB / 100 * 76), [0]);
-    create_at(&mut replica, GIB / 2);
-    assert_eq!(
-        create_at(&mut replica, GIB / 100 * 76),
-        [ErrorCode::SYSTEM_ERROR.0],
-        "returned memory counts only once"
-    );
 }

@@ -327,6 +327,11 @@ impl Heap {
         self.versions.len()
     }
 
+    /// Whether one of those [versions](Self::versions) is older than the one with this `number`.
+    pub fn has_version_before(&self, number: u64) -> bool {
+        self.versions.first().is_some_and(|oldest| oldest.number < number)
+    }
+
     /// Rolls the heap back to the older version that `to` pins. If later edits retired nodes of that version (marked
     /// them to be freed), the rollback puts those nodes back in use.
     ///
@@ -387,7 +392,7 @@ impl Heap {
 
     /// The number of the version that is being written. Only the writer can access that version's nodes.
     #[inline(always)]
-    pub(super) fn current(&self) -> u64 {
+    pub(in crate::tree) fn current(&self) -> u64 {
         self.current
     }
 

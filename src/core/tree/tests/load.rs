@@ -8,7 +8,7 @@ const ZNODES: i64 = 3_000;
 
 /// Builds a tree with znodes of every kind: a parent with many children, a deep path, many parents with few children,
 /// and sessions with several ephemerals.
-fn grown() -> Tree {
+pub(super) fn grown() -> Tree {
     let mut tree = Tree::new(OPTIONS);
     let mut changes = Vec::new();
     let mut zxid = 0;

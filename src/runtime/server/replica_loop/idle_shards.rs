@@ -25,6 +25,11 @@ impl IdleShards {
         self.waiting.iter_mut().for_each(|waiting| *waiting += bytes);
     }
 
+    /// Makes the next batch wake every shard.
+    pub(super) fn hurry(&mut self) {
+        self.note_logged(WAITING_BYTES_MAX);
+    }
+
     /// Call this once the batch is in the shard's inbox.
     pub(super) fn add(&mut self, shard: usize) {
         self.new.push(shard);

@@ -42,6 +42,9 @@ const INBOX_BATCH_MAX: usize = 1024;
 /// The pause between two steps that free old versions of the tree. Requests get most of the time.
 const RECLAIM_PAUSE: Duration = Duration::from_millis(1);
 
+/// Moving this much of the tree takes about a millisecond.
+const DEFRAGMENT_STEP_BYTES: u64 = 128 << 10;
+
 /// The channels and settings of the replica's event loop.
 pub(super) struct Wiring {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
@@ -346,9 +349,14 @@ impl EventLoop {
         self.replica.report_memory(now, MemoryReport { used: usage.used, limit: usage.limit, reusable });
     }
 
-    /// Frees the versions that readers have released. Writes do that too, but there may be no more writes.
+    /// Frees the versions that readers have released. Writes do that too, but there may be no more writes. Then
+    /// defragments a part of the tree.
     fn reclaim(&mut self) {
-        self.next_reclaim = (!self.replica.reclaim()).then(|| clock::now() + RECLAIM_PAUSE);
+        let (is_reclaimed, is_defragmented) = (self.replica.reclaim(), self.replica.defragment(DEFRAGMENT_STEP_BYTES));
+        if !is_defragmented {
+            self.output.idle_shards.hurry();
+        }
+        self.next_reclaim = (!is_reclaimed || !is_defragmented).then(|| clock::now() + RECLAIM_PAUSE);
     }
 
     fn count_stall(&mut self, now: Instant) {

@@ -212,6 +212,13 @@ impl Leading {
         self.has_stalled() && !self.zab.holds_requests()
     }
 
+    /// Lets go of an older version with the same contents. No commit follows a batch without records.
+    pub(crate) fn refresh_committed_version(&mut self, common: &Common) {
+        if self.has_clients() && common.published().zxid() == self.committed_version.zxid() {
+            self.committed_version = common.published().clone();
+        }
+    }
+
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
     }
