@@ -1,17 +1,15 @@
 //! Reads and validates the records after a zxid, in the order of the log.
 
-use bytes::Bytes;
-
 use super::format::{
     FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
     segment_name,
 };
 use super::hot_copy::explains_hole;
-use super::index::{LogIndex, SegmentInfo};
-use super::scan::{FrameCheck, Record, Records, check_frame, check_frame_within};
+use super::index::LogIndex;
+use super::scan::{FrameCheck, Record, Records, check_frame_within};
 use super::tail::{LastSegment, LogRepairs, LogTail, ReplayEnd, classify_tail};
 use crate::ids::Zxid;
-use crate::storage::blocking::{read_full, read_range};
+use crate::storage::blocking::read_full;
 use crate::storage::disk::Disk;
 use crate::storage::error::StorageError;
 
@@ -76,29 +74,6 @@ impl LogIndex {
         }
         let what = format!("the log ends at {}, but is needed up to {through}", replay.at.zxid);
         Err(StorageError::Missing { file: segment_name(replay.at.sequence), offset: replay.at.offset, what })
-    }
-
-    /// Reads a segment up to the position `through`. Returns the records of each frame in a separate buffer.
-    pub(crate) fn frames(
-        &self,
-        disk: &mut dyn Disk,
-        info: &SegmentInfo,
-        through: Position,
-    ) -> Result<Vec<Bytes>, StorageError> {
-        let name = segment_name(info.header.sequence);
-        let bytes = read_range(disk, &name, 0, through.offset.min(info.len) as usize)?;
-        let mut at =
-            Position { sequence: info.header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..info.header.previous };
-        let mut frames = Vec::new();
-        while at.offset < through.offset {
-            let FrameCheck::Good(frame) = check_frame(&bytes, at.offset as usize, info.header.log_id, at) else {
-                return Err(StorageError::damaged(name, at.offset, "a frame that was valid earlier is now invalid"));
-            };
-            let start = at.offset as usize + FRAME_HEADER_LEN;
-            frames.push(Bytes::copy_from_slice(&bytes[start..start + frame.header.records_len as usize]));
-            at = frame.after;
-        }
-        Ok(frames)
     }
 }
 

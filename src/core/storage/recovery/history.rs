@@ -1,55 +1,57 @@
 //! Reads the most recent records of the log, which a leader sends to learners that are not far behind.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 
 use super::options::Options;
 use crate::ids::Zxid;
 use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
-use crate::storage::log::scan::Records;
 use crate::storage::log::{LogIndex, LogTail};
 
 /// Reads the most recent records, up to the limits in the options, going backwards segment by segment.
+///
+/// It never holds more than those limits allow. The tree is loaded by now, and may take all other memory.
 pub(super) fn read_history(
     disk: &mut dyn Disk,
     index: &LogIndex,
     tail: &LogTail,
     options: &Options,
 ) -> Result<Vec<(Zxid, Bytes)>, StorageError> {
-    let mut newest_first: Vec<(Zxid, Bytes)> = Vec::new();
-    let mut left = options.history_bytes_max;
-    let mut end = Some(tail.end);
-    for info in index.segments.iter().rev() {
-        // Skip the newest segment if it has only a header. In that case the log ends in an earlier segment.
-        let Some(through) = end.filter(|end| end.sequence == info.header.sequence) else { continue };
-        end = Some(info.header.previous);
-        if newest_first.len() >= options.history_records_max || left == 0 {
-            break;
+    let mut history = VecDeque::new();
+    let (mut bytes, mut is_full) = (0, options.history_records_max == 0);
+    let mut through = tail.end.zxid;
+    for after in index.segments.iter().rev().map(|info| info.header.previous.zxid) {
+        // The newest segment may have only a header.
+        if is_full || after >= through {
+            continue;
         }
-        let frames = match index.frames(disk, info, through) {
+        let mut older = VecDeque::new();
+        let read = index.read_between(disk, after, through, None, |_, records| {
+            for record in records {
+                bytes += record.payload.len();
+                older.push_back((record.zxid, Bytes::copy_from_slice(record.payload)));
+                while bytes > options.history_bytes_max || older.len() + history.len() > options.history_records_max {
+                    let (_, oldest) = older.pop_front().expect("the later segments are within the limits");
+                    (bytes, is_full) = (bytes - oldest.len(), true);
+                }
+            }
+            true
+        });
+        match read {
             // Recovery has validated the segments that it needs. Another program may have just purged an older one, or
             // replaced it with an outdated copy. The history is only shorter without it.
-            Err(StorageError::Disk(DiskError::NotFound { .. }) | StorageError::Damaged { .. }) => break,
-            frames => frames?,
-        };
-        for records in frames.iter().rev() {
-            let mut of_frame: Vec<(Zxid, Bytes)> =
-                Records::new(records, 0).map(|record| (record.zxid, records.slice_ref(record.payload))).collect();
-            while newest_first.len() < options.history_records_max
-                && let Some((zxid, payload)) = of_frame.pop()
-            {
-                let Some(rest) = left.checked_sub(payload.len()) else {
-                    left = 0;
-                    break;
-                };
-                left = rest;
-                newest_first.push((zxid, payload));
-            }
-            if left == 0 {
-                break;
-            }
+            Err(
+                StorageError::Disk(DiskError::NotFound { .. })
+                | StorageError::Damaged { .. }
+                | StorageError::Missing { .. },
+            ) => break,
+            read => read?,
         }
+        older.append(&mut history);
+        is_full |= older.len() == options.history_records_max;
+        (history, through) = (older, after);
     }
-    newest_first.reverse();
-    Ok(newest_first)
+    Ok(history.into())
 }
