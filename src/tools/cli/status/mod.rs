@@ -79,15 +79,15 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
 
 fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
-        let named = survey.answers.clone();
+        let named = survey.answers.len();
         survey.complete();
-        if args.can_stop.is_some() && survey.answers.len() > named.len() {
+        if args.can_stop.is_some() && survey.answers.len() > named {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }
         // If nothing works, the named servers' own reasons say more than a list of members that could not be asked.
         if args.can_stop.is_none() && Verdict::of(&survey.servers(), None).level == Level::Unavailable {
-            survey.answers = named;
+            survey.answers.retain(|answer| answer.is_named || answer.health().is_some());
         }
     }
     let servers = survey.servers();
