@@ -22,6 +22,7 @@ use thiserror::Error;
 
 use self::keeper::KEEPER_PREFIX;
 pub use self::keeper::{Dialect, KeeperOffer};
+pub use self::multi::{multi_read_bytes, multi_read_has_watches};
 pub use self::unfinished::Unfinished;
 use super::acl::{self, CheckCache};
 use super::auth::{self, client_infos};

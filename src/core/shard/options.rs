@@ -17,8 +17,8 @@ pub const FRAME_BYTES_MAX: usize = 0xf_ffff;
 pub struct Options {
     /// Maximum request size in bytes (`jute.maxbuffer`).
     pub frame_bytes_max: usize,
-    /// The maximum total size of a shard's requests that wait for the disk, in bytes. Beyond this limit, the shard
-    /// stops reading from connections that would add more.
+    /// The maximum total size of all shards' requests that wait for the disk, in bytes. It is lower while little memory
+    /// is free. Beyond its part, a shard stops reading from connections that would add more.
     pub queued_bytes_max: usize,
     /// The memory for unsent responses, unsent events and unhandled requests on all shards, in bytes. It is lower while
     /// [little is free](super::Shared::report_memory).

@@ -144,10 +144,7 @@ impl Shard {
             Resource::LongRead => self.long_reads.has_space(),
             Resource::RequestMemory => self.memory.admits_request(),
             Resource::ResponseMemory => self.memory.admits_response(),
-            Resource::Space => {
-                self.memory.queued.get() <= self.options.queued_bytes_max
-                    && self.outgoing.bodies.len() <= OUTGOING_BYTES_MAX
-            }
+            Resource::Space => self.memory.admits_queued() && self.outgoing.bodies.len() <= OUTGOING_BYTES_MAX,
             Resource::Rate => {
                 let connection = &self.connections[slot];
                 // A client that has hung up needs no sign of life, and must not get a free request with each new connection.

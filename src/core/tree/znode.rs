@@ -112,6 +112,11 @@ impl Znode {
         self.data.as_deref()
     }
 
+    /// Like [`Self::data`], for a caller that keeps the data beyond this version.
+    pub const fn shared_data(&self) -> Option<&SharedBytes> {
+        self.data.as_ref()
+    }
+
     /// The stat as clients see it (`DataNode.copyStat`).
     pub fn stat(&self) -> Stat {
         let stat = &self.stat;

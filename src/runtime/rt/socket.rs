@@ -20,8 +20,8 @@ use socket2::{SockRef, TcpKeepalive};
 use crate::rt::executor::timeout;
 use crate::rt::listener::Accepted;
 use crate::rt::open_sockets;
-use crate::rt::reactor::Socket;
 pub use crate::rt::reactor::{Lease, READ_MAX, set_lease};
+use crate::rt::reactor::{READ_MIN, Socket};
 
 thread_local! {
     /// The receive buffer that all connections of this executor share. A connection borrows it only for the duration of
@@ -121,12 +121,21 @@ impl Stream {
     /// Like [`Stream::read`], but lends the bytes to `take`. They are empty at the end of the stream.
     pub async fn read_with<T>(&self, mut take: impl FnMut(&[u8]) -> T) -> io::Result<T> {
         let _one = Exclusive::claim(&self.reading, "two tasks read from one connection");
-        poll_fn(|cx| self.poll_read_with(cx, &mut take)).await
+        poll_fn(|cx| self.poll_read_with(cx, READ_MAX, &mut take)).await
     }
 
-    /// The polling form of [`Stream::read_with`]. Only the task that polled last is woken.
-    pub fn poll_read_with<T>(&self, cx: &mut Context<'_>, take: impl FnOnce(&[u8]) -> T) -> Poll<io::Result<T>> {
-        SCRATCH.with_borrow_mut(|scratch| self.socket.poll_read(cx, scratch).map_ok(|len| take(&scratch[..len])))
+    /// The polling form of [`Stream::read_with`]. It reads at most `len_max` bytes, or about 4 KiB if that is more. Only the
+    /// task that polled last is woken.
+    pub fn poll_read_with<T>(
+        &self,
+        cx: &mut Context<'_>,
+        len_max: usize,
+        take: impl FnOnce(&[u8]) -> T,
+    ) -> Poll<io::Result<T>> {
+        SCRATCH.with_borrow_mut(|scratch| {
+            let buffer = &mut scratch[..len_max.clamp(READ_MIN, READ_MAX)];
+            self.socket.poll_read(cx, buffer).map_ok(|len| take(&buffer[..len]))
+        })
     }
 
     /// Writes without waiting. Returns `WouldBlock` if the send buffer is full.
@@ -241,6 +250,38 @@ mod tests {
         let mut echoed = Vec::new();
         client.read_to_end(&mut echoed).expect("the echo, then EOF");
         assert!(echoed == sent);
+        server.join().expect("no panic");
+    }
+
+    #[test]
+    fn short_reads_leave_the_rest_for_later() {
+        let listener = listen();
+        let mut client = std::net::TcpStream::connect(listener.local_addr()).expect("connects");
+        let (is_ready, ready) = flume::bounded(1);
+        let sent: Vec<u8> = (0..2 << 20).map(|at| (at % 251) as u8).collect();
+        let expected = sent.clone();
+        let server = spawn("short", None, Options::default(), move || async move {
+            let (stream, mut bytes) = (Stream::adopt(listener.accept().await.expect("a connection")), Vec::new());
+            for len_max in [5000, 0, 20_000].into_iter().cycle() {
+                let before = bytes.len();
+                let read = poll_fn(|cx| {
+                    let read = stream.poll_read_with(cx, len_max, |new| bytes.extend_from_slice(new));
+                    // With io_uring, the first bytes then arrive in the ring's buffers.
+                    let _ = is_ready.try_send(());
+                    read
+                });
+                read.await.expect("bytes");
+                assert!(bytes.len() - before <= len_max.max(READ_MIN));
+                if bytes.len() == before {
+                    break;
+                }
+            }
+            assert!(bytes == expected);
+        })
+        .expect("starts");
+        ready.recv().expect("the server reads");
+        client.write_all(&sent).expect("written");
+        drop(client);
         server.join().expect("no panic");
     }
 

@@ -112,7 +112,6 @@ impl Options {
             connections_max: 0,
             shard: ShardOptions {
                 core: shard::Options {
-                    queued_bytes_max: queued_bytes_max(cores.shards.len()),
                     buffered_bytes_max: BUFFERED_BYTES.max(memory_limit() / 4),
                     watch_bytes_max: memory_limit() / 4,
                     hash_seed,
@@ -308,20 +307,11 @@ pub const LINK_BYTES_MAX: usize = 1 << 30;
 /// Apache's default for `fsync.warningthresholdms`.
 pub const SYNC_WARNING: Duration = Duration::from_secs(1);
 
-/// Server-wide limit on the bytes of requests that wait for the disk.
-const QUEUED_BYTES_MAX: usize = 256 << 20;
-
 /// Buffers may use a quarter of the memory, or this much, as far as the memory is free.
 const BUFFERED_BYTES: usize = 1 << 30;
 
 fn memory_limit() -> usize {
     usize::try_from(Memory::find().limit()).unwrap_or(usize::MAX)
-}
-
-/// The [`shard::Options::queued_bytes_max`] for this number of shards. Together they have at most a 32nd of the memory,
-/// because a follower holds several copies of each write.
-pub fn queued_bytes_max(shards: usize) -> usize {
-    QUEUED_BYTES_MAX.min(memory_limit() / 32) / shards
 }
 
 /// Assignment of threads to cores. `None` leaves a thread unpinned.

@@ -124,7 +124,6 @@ pub(super) fn read(
     };
     options.replica.shards = shards;
     options.recovery_threads = (shards + usize::from(cores.log != cores.replica)).clamp(1, 8);
-    options.shard.core.queued_bytes_max = options::queued_bytes_max(shards);
     let io = settings.get(IO);
     options.io = Choice::parse(&io.value)
         .ok_or_else(|| io.refuse(format!("\"{}\" is unknown", io.value), "use auto, io_uring or epoll"))?;

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use super::Answer;
-use crate::tree::{Cursor, Znode};
+use crate::tree::{Cursor, View, Znode};
 use crate::watch::WatchKind;
 use crate::wire::acl::Perms;
 use crate::wire::error_code::ErrorCode;
@@ -116,6 +116,16 @@ impl<'a> Read<'a> {
 
     pub(super) fn path(&self) -> &str {
         &self.request.path
+    }
+
+    /// See [`multi_read_bytes`](super::multi_read_bytes). Each of two passes looks the znode up.
+    pub(super) fn expected_bytes(&self, view: &View) -> usize {
+        let result = view.znode(self.path()).map_or(0, |znode| match self.kind {
+            Kind::Data => znode.data().map_or(0, <[u8]>::len),
+            Kind::Exists | Kind::Ephemerals => 0,
+            Kind::Children(..) | Kind::Descendants(_) => znode.list_bytes(),
+        });
+        2 * (LOOKUP_BYTES + self.path().len()) + Stat::LEN + result
     }
 
     /// The watch that the client asks for.

@@ -271,6 +271,16 @@ impl Answer<'_> {
     }
 }
 
+/// Whether any operation in the `body` of a `multiRead` asks for a watch.
+pub fn multi_read_has_watches(body: &[u8]) -> bool {
+    operations(body).filter_map(Read::of).any(|read| read.request.watch)
+}
+
+/// About how long the response to a `multiRead` will be. Its lookups count too, in the unit of a slice's work.
+pub fn multi_read_bytes(view: &View, body: &[u8]) -> usize {
+    operations(body).filter_map(Read::of).map(|read| read.expected_bytes(view)).sum()
+}
+
 fn end_midway(draft: &mut Draft<'_>) -> ReadError {
     MultiHeader::END.encode(draft.out);
     ReadError::Midway

@@ -174,7 +174,7 @@ pub struct Unfinished {
 }
 
 impl Unfinished {
-    /// Lets a `getData` or `getACL` take effect in `view`, but leaves the copying to [`Self::resume`]. Returns `None`
+    /// Lets a read without slices take effect in `view`, but leaves the work to [`Self::resume`]. Returns `None`
     /// for a `getData` that fails. A later login must not let that succeed without its watch.
     pub fn defer(
         view: &View,

@@ -63,6 +63,13 @@ impl InputBuffer {
         result
     }
 
+    /// Frees the unused capacity, if that is most of it.
+    pub(crate) fn shrink(&mut self) {
+        if self.bytes.capacity() > 2 * self.len() + UNCOUNTED_BYTES {
+            *self = Self { bytes: self.rest().to_vec(), consumed: 0 };
+        }
+    }
+
     /// Marks the first `len` bytes as handled.
     pub(crate) fn consume(&mut self, len: usize) {
         self.consumed += len;

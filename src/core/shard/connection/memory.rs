@@ -2,7 +2,7 @@
 //!
 //! | Used part of the budget | Effect |
 //! |---|---|
-//! | an eighth: *tight* | A connection gets one large response at a time. The server builds one long read at a time. |
+//! | an eighth: *tight* | A connection gets one large response at a time, and is read in small pieces. Responses share their large values. The server builds one long read at a time. |
 //! | a quarter | Large requests wait. |
 //! | half: *short* | Large responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
 //! | three quarters: *scarce* | The last long read pauses too. |
@@ -10,17 +10,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use crate::shard::{Options, Shared};
-use crate::tree::AclEntry;
+use crate::tree::{AclEntry, SharedBytes};
 
 /// Requests and responses below this size never wait for memory.
 pub(crate) const SMALL_BYTES: usize = 16 << 10;
 
 /// A read and its response may be this long, however little memory the server has.
 const READ_BYTES_MIN: usize = 16 << 20;
+
+/// See [`MemoryUsage::promised_max`].
+const PROMISED_BYTES_MAX: usize = 16 << 20;
 
 /// Bytes buffered by all connections of a shard.
 #[derive(Debug)]
@@ -34,10 +38,10 @@ pub(crate) struct MemoryUsage {
     /// The unsent output. A connection counts at most `frame_bytes_max`, so that one slow client cannot stop the others.
     sending: Cell<usize>,
     frame_bytes_max: usize,
-    /// Unsent watch events keep ACLs in memory. This map holds a reference count for each such ACL, keyed by the ACL's
-    /// memory address.
-    acl_references: RefCell<BTreeMap<usize, usize>>,
+    /// Unsent output keeps ACLs and values in memory. This map holds a reference count for each, keyed by its address.
+    references: RefCell<BTreeMap<usize, usize>>,
     budget_max: usize,
+    queued_max: usize,
     shared: Arc<Shared>,
 }
 
@@ -49,8 +53,9 @@ impl MemoryUsage {
             receiving: Cell::new(0),
             sending: Cell::new(0),
             frame_bytes_max: options.frame_bytes_max,
-            acl_references: RefCell::default(),
+            references: RefCell::default(),
             budget_max: options.buffered_bytes_max,
+            queued_max: options.queued_bytes_max,
             shared,
         }
     }
@@ -83,6 +88,14 @@ impl MemoryUsage {
         self.buffered.get() * self.shared.shards() > self.budget() && self.total() > self.budget()
     }
 
+    /// Whether another request may wait for the replica. The server holds several copies of each such write, so all
+    /// shards together get a 32nd of the free memory.
+    #[inline]
+    pub(crate) fn admits_queued(&self) -> bool {
+        let bytes_max = self.queued_max.min(self.shared.buffered_max.load(Ordering::Relaxed) / 16);
+        self.queued.get() * self.shared.shards() <= bytes_max
+    }
+
     pub(crate) fn admits_request(&self) -> bool {
         let receiving = self.receiving.get();
         self.is_little(receiving) || self.total() + receiving * self.shared.shards() <= self.budget() / 4
@@ -110,6 +123,12 @@ impl MemoryUsage {
         READ_BYTES_MIN.max(self.budget() / 2)
     }
 
+    /// How much a connection may set aside for the reads that wait for its writes, unless memory is tight.
+    #[inline]
+    pub(crate) fn promised_max(&self) -> usize {
+        PROMISED_BYTES_MAX.min(self.budget() / 8)
+    }
+
     /// Notes that a connection's unsent output has changed from `before` bytes to `now` bytes.
     pub(crate) fn account_output(&self, before: usize, now: usize) {
         self.sending.update(|bytes| bytes - before.min(self.frame_bytes_max) + now.min(self.frame_bytes_max));
@@ -120,23 +139,35 @@ impl MemoryUsage {
     /// ACL is counted only once, no matter how many events refer to it. Returns the number of bytes added, which is 0
     /// if the ACL was already counted.
     pub(crate) fn retain_acl(&self, acl: &Arc<AclEntry>) -> usize {
-        let mut all = self.acl_references.borrow_mut();
-        let references = all.entry(Arc::as_ptr(acl).addr()).or_default();
-        *references += 1;
-        let bytes = if *references == 1 { acl_bytes(acl) } else { 0 };
-        self.account(0, bytes);
-        bytes
+        self.retain(Arc::as_ptr(acl).addr(), acl_bytes(acl))
     }
 
     /// Undoes one call of [`Self::retain_acl`].
     pub(crate) fn release_acl(&self, acl: &Arc<AclEntry>) {
-        let (mut all, address) = (self.acl_references.borrow_mut(), Arc::as_ptr(acl).addr());
-        let references = all.get_mut(&address).expect("only a retained ACL is released");
+        self.release(Arc::as_ptr(acl).addr(), acl_bytes(acl));
+    }
+
+    /// Counts the `bytes` at `address` if this is their first reference. Returns how many it has counted.
+    fn retain(&self, address: usize, bytes: usize) -> usize {
+        let mut all = self.references.borrow_mut();
+        let references = all.entry(address).or_default();
+        *references += 1;
+        let added = if *references == 1 { bytes } else { 0 };
+        self.account(0, added);
+        added
+    }
+
+    /// Undoes one call of [`Self::retain`]. Returns how many bytes no longer count.
+    fn release(&self, address: usize, bytes: usize) -> usize {
+        let mut all = self.references.borrow_mut();
+        let references = all.get_mut(&address).expect("only what was retained is released");
         *references -= 1;
-        if *references == 0 {
-            all.remove(&address);
-            self.account(acl_bytes(acl), 0);
+        if *references > 0 {
+            return 0;
         }
+        all.remove(&address);
+        self.account(bytes, 0);
+        bytes
     }
 
     /// Updates the totals after a connection's backlog has changed from `before` bytes to `now` bytes.
@@ -145,6 +176,30 @@ impl MemoryUsage {
         // This addition also works if the backlog shrank. `wrapping_sub` then yields a negative difference in two's
         // complement, so adding it lowers the total.
         self.shared.buffered.fetch_add(now.wrapping_sub(before), Ordering::Relaxed);
+    }
+}
+
+/// A znode's data in an unsent response. It counts as output, because the tree may drop it, but only once on each shard.
+#[derive(Debug)]
+pub(crate) struct SharedValue {
+    data: SharedBytes,
+    memory: Rc<MemoryUsage>,
+}
+
+impl SharedValue {
+    pub(crate) fn new(data: SharedBytes, memory: Rc<MemoryUsage>) -> Self {
+        memory.account_output(0, memory.retain(data.as_ptr().addr(), data.len()));
+        Self { data, memory }
+    }
+
+    pub(crate) fn bytes(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for SharedValue {
+    fn drop(&mut self) {
+        self.memory.account_output(self.memory.release(self.data.as_ptr().addr(), self.data.len()), 0);
     }
 }
 

@@ -37,6 +37,9 @@ use crate::time::{Instant, WallTime};
 use crate::wire::connect::Password;
 use crate::wire::translator::Translator;
 
+/// The least that [`Connection::read_len_max`] allows.
+const READ_MIN: usize = 4 << 10;
+
 /// How far a connection's input was searched for pings.
 #[derive(Debug, Default)]
 pub(crate) struct EarlyPings {
@@ -130,6 +133,8 @@ pub struct Connection {
     pub(crate) output: Output,
     /// The memory of its unfinished long reads.
     pub(crate) building: usize,
+    /// The expected length of the responses to those that have left the queue.
+    pub(crate) unbuilt: usize,
     pub(crate) sending: Sending,
     /// When the output was last flushed.
     pub(crate) flushed_at: Instant,
@@ -190,6 +195,7 @@ impl Connection {
             queue: RequestQueue::new(memory.clone()),
             output: Output::default(),
             building: 0,
+            unbuilt: 0,
             sending: Sending::Ready,
             flushed_at: now,
             is_dirty: false,
@@ -222,6 +228,13 @@ impl Connection {
             _ if self.reads_ahead() => Interest::Read,
             _ => Interest::Idle,
         }
+    }
+
+    /// How many bytes the host may read at once. A connection keeps what it has read while it waits, so that must be
+    /// little while memory is tight. The rest stays in the socket.
+    #[inline]
+    pub fn read_len_max(&self) -> usize {
+        if self.memory.is_tight() { self.receiving.saturating_sub(self.input.len()).max(READ_MIN) } else { usize::MAX }
     }
 
     /// Whether nothing more is added to the connection's output.

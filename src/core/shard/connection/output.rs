@@ -8,7 +8,7 @@
 //! Later responses never overtake these events, because recording an event already fixes its position in the
 //! connection's output.
 //!
-//! Connections share the long output of a four-letter command in the same way.
+//! Connections share the long output of a four-letter command in the same way, and large values while memory is tight.
 //!
 //! A long read reserves the place of its response. Later events wait behind that place until it is filled.
 
@@ -27,7 +27,7 @@ use crate::wire::watch_event::put_event_frame;
 use bytes::Bytes;
 
 use crate::shard::LENGTH_FIELD_LEN;
-use crate::shard::connection::memory::MemoryUsage;
+use crate::shard::connection::memory::{MemoryUsage, SharedValue};
 
 /// The capacity that an empty output buffer may keep. `trim` frees a larger one.
 const OUT_KEEP_BYTES: usize = 4096;
@@ -107,6 +107,8 @@ enum Piece {
     Shared(Rc<Block>, Events),
     /// The unsent rest of a listing. Its memory counts towards the limit for listings.
     Listing(Bytes),
+    /// A znode's data, and how many of its bytes were copied.
+    Value(SharedValue, usize),
     /// The place of a response that is being built.
     Reserved(Place),
 }
@@ -173,7 +175,7 @@ pub(crate) struct Output {
     /// The memory of `head` and `pieces`, without the blocks.
     own: usize,
     last_place: Place,
-    /// The size of the shared blocks that `pieces` keeps in memory.
+    /// The size of the shared blocks and values that `pieces` keeps in memory.
     pinned: usize,
     /// New frames are appended here.
     pub(crate) tail: Vec<u8>,
@@ -222,6 +224,17 @@ impl Output {
 
     pub(crate) fn push_listing(&mut self, text: Bytes) {
         self.push(Piece::Listing(text));
+    }
+
+    /// If `tail` ends with a copy of `value` and `after` more bytes, replaces that copy by a reference.
+    pub(crate) fn share_value(&mut self, value: SharedValue, after: usize) {
+        let (rest, end) = self.tail.split_at(self.tail.len() - after);
+        let Some(start) = rest.strip_suffix(value.bytes()) else { return };
+        let end = end.to_vec();
+        self.tail = start.to_vec();
+        self.pinned += value.bytes().len();
+        self.push(Piece::Value(value, 0));
+        self.tail = end;
     }
 
     /// Reserves the next place for a response that is not complete yet.
@@ -322,6 +335,15 @@ impl Output {
                     if !text.is_empty() {
                         break;
                     }
+                }
+                Piece::Value(value, copied) => {
+                    let (bytes, end) = (value.bytes(), value.bytes().len().min(*copied + SLICE_BYTES));
+                    self.head.extend_from_slice(&bytes[*copied..end]);
+                    slice.bytes += end - mem::replace(copied, end);
+                    if end < bytes.len() {
+                        break;
+                    }
+                    self.pinned -= end;
                 }
             }
             self.own -= size_of::<Piece>();

@@ -5,9 +5,9 @@ use std::time::Duration;
 use super::{Connection, Wait};
 use crate::time::Instant;
 
-/// A client is stalled if it moves less than its buffers divided by `PROGRESS_DIVISOR` in this time. It would need over two
-/// minutes for them.
-const STALL: Duration = Duration::from_secs(2);
+/// A client is stalled if it moves less than its buffers divided by `PROGRESS_DIVISOR` in this time. It would need over five
+/// minutes for them. A pause of a client's garbage collector must be shorter.
+const STALL: Duration = Duration::from_secs(5);
 const PROGRESS_DIVISOR: u64 = 64;
 
 /// How the client has dealt with its buffers up to the last tick.

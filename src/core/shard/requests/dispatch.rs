@@ -2,7 +2,7 @@
 
 use smallvec::SmallVec;
 
-use super::admission::{Admitted, cost_of_read, expected_bytes};
+use super::admission::{Admitted, LARGE_BYTES, cost_of_read, expected_bytes, is_whole, read_znode};
 use super::long_read::Body;
 use super::{Cost, Slice, requester};
 use crate::ids::Zxid;
@@ -10,14 +10,17 @@ use crate::metrics::Counter;
 use crate::pipeline::{auth, read};
 use crate::replica::message::{ServingState, ShardItem, Write};
 use crate::shard::clients::{WRITE_BYTES_MIN, Weight};
+use crate::shard::connection::memory::SharedValue;
 use crate::shard::connection::{Phase, Queued, Wait};
 use crate::shard::{Connection, LENGTH_FIELD_LEN, Shard};
 use crate::time::Instant;
+use crate::tree::Znode;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::header::{ReplyHeader, RequestHeader, Xid};
 use crate::wire::jute::Reader;
 use crate::wire::op::{Class, OpCode};
 use crate::wire::response::put_header_reply;
+use crate::wire::stat::Stat;
 
 /// The log shows this many characters of a client's path.
 const LOGGED_PATH_MAX: usize = 256;
@@ -83,6 +86,10 @@ impl Shard {
             if promised > 0 {
                 connection.account_buffers();
             }
+            if op == OpCode::MULTI_READ {
+                // Its admission has looked up each znode.
+                return Ok(Cost::Long);
+            }
         } else if op == OpCode::PING {
             self.respond_at_once(slot, RequestHeader { xid: Xid::PING, op }, self.version.zxid(), ErrorCode::OK);
             self.count_request(slot, op, body, 0);
@@ -93,8 +100,8 @@ impl Shard {
         Ok(Cost::Short)
     }
 
-    /// Answers a read that has waited for a write. Many such reads run in one go. So one whose znode has outgrown the
-    /// `promised` memory becomes a long read.
+    /// Answers a read that has waited for a write. Many such reads run in one go. So one becomes a long read if it is large,
+    /// has outgrown the `promised` memory, or is not small and finds the budget for long work spent.
     pub(crate) fn answer_queued_read(
         &mut self,
         slot: u32,
@@ -104,9 +111,10 @@ impl Shard {
         received: Instant,
         now: Instant,
     ) {
-        let bytes = self.options.read_step_bytes().min(promised + GROWTH_BYTES);
-        let is_whole = matches!(header.op, OpCode::GET_DATA | OpCode::GET_ACL);
-        let deferred = if is_whole && expected_bytes(&self.version, header.op, body) > bytes {
+        let start = (promised >= GROWTH_BYTES).then(|| self.clock.now());
+        let bytes = if start.is_some() && self.is_budget_spent() { 0 } else { promised + GROWTH_BYTES };
+        let bytes = bytes.min(self.options.read_step_bytes());
+        let deferred = if is_whole(header.op) && expected_bytes(&self.version, header.op, body) >= bytes {
             let Connection { session, identities, dialect, .. } = &self.connections[slot];
             let requester = requester(&self.options, self.keeper, 0, (slot, *session, identities, dialect));
             read::Unfinished::defer(&self.version, &self.options.auth, &mut self.watches, &requester, header, body)
@@ -115,7 +123,10 @@ impl Shard {
         };
         if let Some(unfinished) = deferred.or_else(|| self.answer_read(slot, header, body, bytes, received, now).err())
         {
-            self.begin_long_read(slot, header, Body::Queued(body.into()), received, unfinished);
+            self.begin_long_read(slot, header, Body::Queued { body: body.into(), promised }, received, unfinished);
+        }
+        if let Some(start) = start {
+            self.schedule.charge(self.clock.now().since(start));
         }
     }
 
@@ -142,12 +153,27 @@ impl Shard {
             self.stats.reads.answered(header.op, body, &out[start..]);
         }
         let len = out.len() - start;
+        if len >= LARGE_BYTES && header.op == OpCode::GET_DATA && self.memory.is_tight() {
+            self.share_value(slot, body);
+        }
         if let Some(refusal) = outcome.refusal {
             self.log_refusal(slot, header.op, body, refusal);
         }
         self.count_request(slot, header.op, body, len);
         self.finish_response(slot, header, self.version.zxid(), len, received, now);
         Ok(cost_of_read(header.op, len))
+    }
+
+    /// Makes the response to the `getData` in `body` refer to the znode's data. A herd of readers then needs one copy.
+    /// That costs more writes to the socket, so it is not the usual way.
+    #[cold]
+    fn share_value(&mut self, slot: u32, body: &[u8]) {
+        let connection = &mut self.connections[slot];
+        let znode = Reader::new(body).path().ok().and_then(|path| read_znode(&self.version, &path));
+        // A translator needs whole frames.
+        if let Some(data) = znode.and_then(Znode::shared_data).filter(|_| connection.translator.is_none()) {
+            connection.output.share_value(SharedValue::new(data.clone(), self.memory.clone()), Stat::LEN);
+        }
     }
 
     #[cold]

@@ -38,16 +38,16 @@ pub(super) enum Body {
     /// It has this length, and stays at the front of the connection's input. It may be too long to copy. The
     /// connection's later requests wait.
     InInput(usize),
-    /// The read has waited for a write. The connection's later requests have already started, so it cannot wait for its turn
-    /// to begin.
-    Queued(Box<[u8]>),
+    /// The read has waited for a write. The connection's later requests have already started, so it takes effect at
+    /// once. `promised` is the expected length of its response.
+    Queued { body: Box<[u8]>, promised: usize },
 }
 
 /// A read that has begun. It ends with its last slice, or when its connection is aborted.
 struct LongRead {
     connection: ConnectionId,
     unfinished: Box<Unfinished>,
-    /// `None` while a `multiRead` is being scanned.
+    /// `None` while a `multiRead` in the input is being scanned.
     effect: Option<(Version, Place)>,
     header: RequestHeader,
     body: Body,
@@ -118,6 +118,7 @@ impl Shard {
         received: Instant,
         unfinished: Box<Unfinished>,
     ) {
+        self.connections[slot].unbuilt += body.promised();
         let (connection, began) = (self.connections[slot].id, self.clock.now());
         let read = LongRead { connection, unfinished, effect: None, header, body, received, began, bytes: 0 };
         self.long_reads.reads.push_back(read);
@@ -184,12 +185,12 @@ impl Shard {
     fn on_slice_done(&mut self, index: usize) {
         let read = &mut self.long_reads.reads[index];
         let connection = &mut self.connections[read.connection.slot];
-        if read.effect.is_none() && read.unfinished.has_version() {
+        if read.effect.is_none() && (read.unfinished.has_version() || matches!(read.body, Body::Queued { .. })) {
             read.effect = Some((self.version.clone(), connection.output.reserve()));
         }
         // The read has a limit of its own, so its growth closes no connection: one that is too long must get its
         // error. But it is the first to go if other buffers need the memory.
-        let queued = if let Body::Queued(body) = &read.body { body.len() } else { 0 };
+        let queued = if let Body::Queued { body, .. } = &read.body { body.len() } else { 0 };
         let bytes = size_of::<LongRead>() + size_of::<Unfinished>() + queued + read.unfinished.bytes();
         connection.building = connection.building - read.bytes + bytes;
         read.bytes = bytes;
@@ -214,6 +215,7 @@ impl Shard {
         let place = read.effect.map_or_else(|| connection.output.reserve(), |(_, place)| place);
         connection.output.fill(place, frame);
         connection.building -= read.bytes;
+        connection.unbuilt -= read.body.promised();
         connection.account_buffers();
         if let Body::InInput(len) = read.body {
             connection.input.consume(BODY_START + len);
@@ -230,7 +232,8 @@ impl Shard {
     /// Lets the long reads set the watches that a new batch is about to fire.
     #[cold]
     pub(crate) fn set_watches_of_long_reads(&mut self, published: &Published) {
-        for read in &mut self.long_reads.reads {
+        // There can be thousands from the queues, but those have set their watches.
+        for read in self.long_reads.reads.iter_mut().filter(|read| matches!(read.body, Body::InInput(_))) {
             let Some((version, _)) = &read.effect else { continue };
             let Connection { id, session, identities, dialect, .. } = &self.connections[read.connection.slot];
             let requester = requester(&self.options, self.keeper, 0, (id.slot, *session, identities, dialect));
@@ -247,17 +250,21 @@ impl LongRead {
 }
 
 impl Body {
+    const fn promised(&self) -> usize {
+        if let Self::Queued { promised, .. } = self { *promised } else { 0 }
+    }
+
     fn len(&self) -> usize {
         match self {
             Self::InInput(len) => *len,
-            Self::Queued(body) => body.len(),
+            Self::Queued { body, .. } => body.len(),
         }
     }
 
     fn bytes<'a>(&'a self, input: &'a [u8]) -> &'a [u8] {
         match self {
             Self::InInput(len) => &input[BODY_START..][..*len],
-            Self::Queued(body) => body,
+            Self::Queued { body, .. } => body,
         }
     }
 }

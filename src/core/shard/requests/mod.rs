@@ -106,6 +106,9 @@ impl Shard {
         match wait {
             Some(Wait::Input) if connection.has_input_ended => self.on_client_gone(slot),
             Some(wait) => {
+                if input.len() > 0 && self.memory.is_tight() {
+                    input.shrink();
+                }
                 let incomplete = if wait == Wait::Input { input.buffered_bytes() } else { 0 };
                 connection.set_read_ahead(if wait == Wait::Input { incomplete } else { input.len() });
                 let wait = if incomplete > 0 { self.admit_rest(slot, input.rest()) } else { wait };

@@ -287,6 +287,56 @@ fn lists_that_have_grown_while_they_waited_for_a_write_are_sliced_and_keep_their
 }
 
 #[test]
+fn writes_start_behind_any_read_and_that_read_sees_none_of_them() {
+    let unwatched = |path: &'static str| PathWatchRequest { path: path.into(), watch: false };
+    let operations = [MultiOp::GetChildren(unwatched("/a")), MultiOp::GetData(unwatched("/b"))];
+    let reads = [
+        (OpCode::GET_DATA, body("/b", &[])),
+        (OpCode::GET_CHILDREN, body("/a", &[])),
+        (OpCode::FILTERED_LIST, body("/a", &[1])),
+        (OpCode::GET_EPHEMERALS, body("/", &[])),
+        (OpCode::GET_ALL_CHILDREN_NUMBER, body("/a", &[])),
+        (OpCode::MULTI_READ, multi(&[operations.clone(), operations.clone(), operations].concat())),
+    ];
+    for (options, (op, read)) in
+        [Options::default(), sliced()].iter().flat_map(|own| reads.iter().map(move |read| (own, read)))
+    {
+        let mut rig = Rig::with_lists(1, options.clone());
+        (0..1000).for_each(|child| rig.create(&format!("/a/more{child}"), CreateKind::Persistent));
+        rig.commit(OpCode::SET_DATA, &Txn::SetData { path: "/b".into(), data: Some(&vec![7; 70_000]), version: 1 });
+        rig.send(0, *op, read);
+        rig.finish();
+        let expected = rig.frames(0).remove(0);
+        rig.request(0, OpCode::SET_DATA, 0);
+        rig.send(0, *op, read);
+        rig.request(0, OpCode::SET_DATA, 0);
+        rig.finish();
+        assert_eq!(rig.forwarded(), [0, 0], "{op}");
+        rig.reply(0, ReplyKind::Answer(0..20));
+        rig.create("/a/later", CreateKind::Ephemeral);
+        rig.change("/b", false);
+        rig.reply(0, ReplyKind::Answer(0..20));
+        rig.finish();
+        let frames = rig.frames(0);
+        let at = frames.iter().position(|frame| frame.len() >= ReplyHeader::LEN && header(frame).xid == Xid(1));
+        assert!(frames[at.expect("a response")][ReplyHeader::LEN..] == expected[ReplyHeader::LEN..], "{op}");
+    }
+}
+
+#[test]
+fn a_multi_read_with_watches_waits_for_the_writes_before_it() {
+    let mut rig = Rig::with_lists(1, sliced());
+    rig.request(0, OpCode::SET_DATA, 0);
+    rig.send(0, OpCode::MULTI_READ, &multi(&[MultiOp::GetChildren(watching("/a"))]));
+    rig.request(0, OpCode::SET_DATA, 0);
+    rig.finish();
+    assert_eq!(rig.forwarded(), [0]);
+    rig.reply(0, ReplyKind::Answer(0..20));
+    rig.finish();
+    assert_eq!(rig.forwarded(), [0]);
+}
+
+#[test]
 fn a_shorter_read_overtakes_a_longer_one_unless_it_needs_much_memory() {
     let lists = multi(&vec![MultiOp::GetChildren(watching("/a")); 3]);
     for (buffered_bytes_max, first) in [(1 << 20, 1), (8 * 1000, 0)] {

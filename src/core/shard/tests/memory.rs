@@ -2,7 +2,9 @@
 
 use super::long_reads::{body, header};
 use super::*;
+use crate::shard::connection::Sending;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::stat::Stat;
 use crate::wire::txn::CreateKind;
 
 const CLIENTS: usize = 96;
@@ -41,6 +43,9 @@ impl Rig {
         pipe.is_full.set(false);
         self.shard.writable(*id);
         self.shard.flush_dirty();
+        while self.shard.connections.find(*id).is_some_and(|own| own.sending == Sending::Deferred) {
+            self.shard.send_deferred(*id);
+        }
         pipe.is_full.set(true);
         self.turn(Shard::pace);
         self.finish();
@@ -95,8 +100,40 @@ fn a_herd_of_readers_waits_for_memory() {
 }
 
 #[test]
+fn readers_of_one_value_share_it_and_get_its_old_bytes() {
+    for mut server in servers() {
+        let value: Vec<u8> = (0..VALUE).map(|at| (at % 251) as u8).collect();
+        let set = Txn::SetData { path: "/a".into(), data: Some(&value), version: 1 };
+        server.0.iter_mut().for_each(|rig| rig.commit(OpCode::SET_DATA, &set));
+        server.ask(OpCode::GET_DATA, "/a", 1);
+        server.each(|rig, client| assert!(rig.shard.connections[client as u32].has_unsent(), "nobody waits"));
+        server.0.iter_mut().for_each(|rig| rig.set_value(VALUE));
+        (0..16).for_each(|_| server.tick());
+        (0..60).for_each(|_| server.each(Rig::read_once));
+        server.each(|rig, client| {
+            let [response, event] = &rig.frames(client)[..] else { panic!("the frames are wrong") };
+            assert!(response[..response.len() - Stat::LEN].ends_with(&value) && header(event).xid == Xid::NOTIFICATION);
+            assert_eq!(rig.shard.memory.buffered.get(), 0);
+        });
+    }
+}
+
+#[test]
+fn readers_of_different_values_wait_for_memory() {
+    for mut server in servers() {
+        server.each(|rig, client| {
+            rig.set_value(VALUE);
+            rig.clients[client].1.is_full.set(true);
+            rig.send(client, OpCode::GET_DATA, &body("/a", &[]));
+        });
+        assert!(server.0.iter().map(|rig| rig.shard.memory.buffered.get()).sum::<usize>() < BUDGET);
+        server.assert_all_get(1, VALUE);
+    }
+}
+
+#[test]
 fn reads_after_writes_wait_for_memory_also_if_their_znode_grows() {
-    for (before, after) in [(VALUE / 2, VALUE / 2), (0, VALUE)] {
+    for (before, after) in [(VALUE / 2, VALUE / 2), (VALUE, VALUE), (0, VALUE)] {
         for mut server in servers() {
             server.0.iter_mut().for_each(|rig| rig.set_value(before));
             server.each(|rig, client| rig.request(client, OpCode::SET_DATA, 0));
@@ -127,7 +164,7 @@ fn a_value_that_is_copied_later_shows_its_own_version_and_has_one_watch() {
 fn slow_readers_stay_and_stalled_ones_make_way() {
     for mut server in servers() {
         server.each(|rig, client| rig.clients[client].1.unsent.set(1 << 20));
-        server.ask(OpCode::GET_DATA, "/a", 1);
+        server.ask(OpCode::GET_CHILDREN, "/b", 1);
         let (last, reader) = (server.0.len() - 1, server.0[0].clients.len() - 1);
         server.0[last].clients[reader].1.is_full.set(false);
         server.0[last].request(reader, OpCode::PING, 0);
@@ -137,10 +174,15 @@ fn slow_readers_stay_and_stalled_ones_make_way() {
         }
         assert_eq!(server.open(), CLIENTS);
         assert_eq!(Vec::from_iter(server.0[last].frames(reader).iter().map(|frame| header(frame).xid)), [Xid::PING]);
-        (0..6).for_each(|_| server.tick());
+        (0..8).for_each(|_| server.tick());
+        assert_eq!(server.open(), CLIENTS, "a short pause closes nothing");
+        (0..4).for_each(|_| server.tick());
         assert!(server.open() < CLIENTS);
-        (0..50).for_each(|_| server.tick());
-        assert!(server.0[last].frames(reader)[0].len() > VALUE);
+        for _ in 0..100 {
+            server.0[last].request(reader, OpCode::PING, 0);
+            server.tick();
+        }
+        assert!(server.0[last].frames(reader).iter().any(|frame| frame.len() > VALUE));
     }
 }
 
@@ -161,20 +203,23 @@ fn a_herd_of_large_requests_waits_for_memory() {
         RequestHeader { xid: Xid(1), op: OpCode::EXISTS }.encode(out);
         out.extend(body("/a", &vec![0; VALUE]));
     });
+    // The start of the second request must not keep the buffer of the first.
+    let frames = frame.repeat(2);
     for mut server in servers() {
-        let mut inputs = vec![frame.chunks(8192); CLIENTS];
+        let mut inputs = vec![&frames[..]; CLIENTS];
         for _ in 0..500 {
             let mut inputs = inputs.iter_mut();
             server.each(|rig, client| {
                 let (id, input) = (rig.clients[client].0, inputs.next().expect("one for each client"));
-                if rig.shard.connection(id).expect("no connection closes").interest() == Interest::Read
-                    && let Some(chunk) = input.next()
-                {
-                    rig.turn(|shard| shard.receive(id, chunk));
+                let connection = rig.shard.connection(id).expect("no connection closes");
+                if connection.interest() == Interest::Read && !input.is_empty() {
+                    // The host reads all that it may. Only the last byte arrives later.
+                    let len = connection.read_len_max().min(input.len() - 1).max(1);
+                    rig.turn(|shard| shard.receive(id, input.split_off(..len).expect("it is that long")));
                 }
             });
         }
-        server.assert_all_get(1, 80);
+        server.assert_all_get(2, 80);
     }
 }
 
@@ -182,7 +227,7 @@ fn a_herd_of_large_requests_waits_for_memory() {
 fn a_dead_client_does_not_keep_its_session_by_waiting() {
     for mut server in servers() {
         server.each(|rig, client| rig.clients[client].1.unsent.set(1 << 20));
-        server.ask(OpCode::GET_DATA, "/a", 1);
+        server.ask(OpCode::GET_CHILDREN, "/b", 1);
         for _ in 0..30 {
             server.each(|rig, client| rig.clients[client].1.unsent.update(|bytes| bytes - 1000));
             server.tick();

@@ -65,7 +65,8 @@ fn a_pass_keeps_no_old_path_and_no_old_data() {
     finish_pass(&mut tree);
     let new = addresses(tree.view());
     assert!(new.is_disjoint(&old));
-    assert_eq!((new.len(), tree.view().digest()), (old.len(), digest), "the indexes still share the paths");
+    let blocks = tree.view().iter().map(|znode| 1 + usize::from(znode.data_len() > 0)).sum::<usize>();
+    assert_eq!((new.len(), tree.view().digest()), (blocks, digest), "the indexes share the paths");
     check(tree.view());
     check_totals(&tree);
 }

@@ -13,7 +13,7 @@ use io_uring::Submitter;
 use io_uring::types::BufRingEntry;
 
 /// Less than a page, so that the short requests at the buffers' starts use different sets of the CPU's cache.
-const BUFFER_LEN: usize = 4096 - 64;
+pub(super) const BUFFER_LEN: usize = 4096 - 64;
 const GROUP_BUFFERS: u16 = 64;
 const GROUPS: u16 = 8;
 pub(super) const BUFFERS: usize = (GROUPS * GROUP_BUFFERS) as usize;
@@ -120,15 +120,16 @@ impl Buffers {
         links.take(chain.count.into()).map(|(len, _)| usize::from(len)).sum()
     }
 
-    /// Lends the bytes of each buffer in `chain` to `read`, and gives the buffers back to the kernel.
-    pub(super) fn take(&mut self, chain: &mut Chain, mut read: impl FnMut(&[u8])) {
-        let Chain { first: mut id, count, .. } = std::mem::take(chain);
-        for _ in 0..count {
-            let (len, next) = self.links[usize::from(id)];
+    /// Lends the bytes of the first buffers in `chain` to `read`, as far as they fit into `space` bytes. Gives those
+    /// buffers back to the kernel.
+    pub(super) fn take(&mut self, chain: &mut Chain, mut space: usize, mut read: impl FnMut(&[u8])) {
+        while chain.count > 0 {
+            let (id, (len, next)) = (chain.first, self.links[usize::from(chain.first)]);
+            let Some(left) = space.checked_sub(len.into()) else { return };
+            (space, chain.first, chain.count) = (left, next, chain.count - 1);
             // SAFETY: a buffer in a chain was `Filled` with `len` bytes, and the kernel gets it back only below.
             read(unsafe { std::slice::from_raw_parts(self.buffer(id), len.into()) });
             self.provide(id);
-            id = next;
         }
     }
 

@@ -27,7 +27,7 @@ pub(super) trait Driver: Send {
     /// Waits until a listener has a connection.
     fn poll_readable(&mut self, key: usize, waker: &Waker) -> Poll<()>;
 
-    /// Moves the socket's next bytes to `buffer`, which has [`READ_MAX`](super::READ_MAX) bytes.
+    /// Moves the socket's next bytes to `buffer`, which has at least [`READ_MIN`](super::READ_MIN) bytes.
     fn poll_read(
         &mut self,
         key: usize,

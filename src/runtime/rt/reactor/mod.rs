@@ -44,7 +44,8 @@ use uring::Uring;
 
 /// The maximum number of bytes per read.
 pub const READ_MAX: usize = 256 * 1024;
-const _: () = assert!(buffers::GROUP_LEN <= READ_MAX);
+/// The shortest buffer for a read.
+pub(super) const READ_MIN: usize = buffers::BUFFER_LEN;
 
 thread_local! {
     /// The reactor of this thread. A panic leaks it, because its wakers must not be dropped after their executor.
@@ -200,7 +201,7 @@ impl Socket {
         self.with_key(|driver, key| driver.poll_readable(key, cx.waker()))?.map(Ok)
     }
 
-    /// `buffer` has [`READ_MAX`] bytes.
+    /// `buffer` has at least [`READ_MIN`] bytes.
     pub(super) fn poll_read(&self, cx: &Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         self.with_key(|driver, key| driver.poll_read(key, self.as_fd(), cx.waker(), buffer))?
     }

@@ -202,7 +202,7 @@ impl Uring {
     fn release_if_removed(&mut self, key: usize) {
         let socket = &mut self.sockets[key];
         if socket.is_removed() {
-            self.ring.buffers_mut().take(&mut socket.received, |_| {});
+            self.ring.buffers_mut().take(&mut socket.received, usize::MAX, |_| {});
             if socket.input != Input::Awaited && !matches!(socket.output, Output::Sending(_)) && !socket.awaits_space {
                 self.sockets.remove(key);
             }
@@ -272,8 +272,8 @@ impl Driver for Uring {
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
         let (socket, mut len) = (&mut self.sockets[key], 0);
-        // A socket starts a receive only when it holds nothing. So its buffers are of one group, and fit.
-        self.ring.buffers_mut().take(&mut socket.received, |bytes| {
+        // A socket starts a receive only when it holds nothing. So its buffers are of one group.
+        self.ring.buffers_mut().take(&mut socket.received, buffer.len(), |bytes| {
             buffer[len..][..bytes.len()].copy_from_slice(bytes);
             len += bytes.len();
         });
@@ -285,8 +285,9 @@ impl Driver for Uring {
             }
             Input::Available if let Some(read) = try_read(fd, buffer) => {
                 socket.input = match read {
+                    Ok(len) if len == buffer.len() => Input::Available,
                     Ok(1..BULK_LEN) => Input::Idle,
-                    Ok(len @ BULK_LEN..) if len < buffer.len() => Input::Bulk,
+                    Ok(BULK_LEN..) => Input::Bulk,
                     _ => Input::Available,
                 };
                 return Poll::Ready(read);

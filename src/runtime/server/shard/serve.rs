@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_lite::future::FutureExt;
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::ConnectionId;
-use zoo_core::shard::{Connection, Interest, Shard};
+use zoo_core::shard::{Interest, Shard};
 use zoo_core::wire::acl::Id;
 
 use super::socket::{ClientSocket, Input};
@@ -81,10 +81,11 @@ impl Host {
     /// Waits until the shard has an interest in the connection. If that is `Read`, passes on the next input first.
     fn poll_input(&self, cx: &mut Context<'_>, id: ConnectionId, socket: &ClientSocket) -> Poll<Interest> {
         let shard = &mut *self.shard.borrow_mut();
-        let interest = shard.connection(id).map_or(Interest::Close, Connection::interest);
+        let Some(connection) = shard.connection(id) else { return Poll::Ready(Interest::Close) };
+        let (interest, len_max) = (connection.interest(), connection.read_len_max());
         match interest {
             Interest::Idle => return Poll::Pending,
-            Interest::Read => match ready!(socket.poll_read(cx, |bytes| shard.receive(id, bytes))) {
+            Interest::Read => match ready!(socket.poll_read(cx, len_max, |bytes| shard.receive(id, bytes))) {
                 Input::Open => {}
                 Input::Ended => shard.end_of_input(id),
                 Input::Invalid => shard.abort(id),
@@ -118,7 +119,7 @@ impl Host {
                 // The client may send an endless stream of empty TLS records.
                 yield_now().await;
             }
-            input = poll_fn(|cx| socket.poll_read(cx, |new| bytes.extend_from_slice(new))).await;
+            input = poll_fn(|cx| socket.poll_read(cx, 0, |new| bytes.extend_from_slice(new))).await;
         }
     }
 }

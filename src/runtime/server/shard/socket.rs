@@ -45,9 +45,9 @@ impl ClientSocket {
         self.is_full.take()
     }
 
-    /// Reads once, and lends the plaintext to `take`, if there is any.
-    pub(super) fn poll_read(&self, cx: &mut Context<'_>, take: impl FnOnce(&[u8])) -> Poll<Input> {
-        let read = self.stream.poll_read_with(cx, |bytes| match self.tls.get() {
+    /// Reads up to `len_max` bytes, and lends the plaintext to `take`, if there is any.
+    pub(super) fn poll_read(&self, cx: &mut Context<'_>, len_max: usize, take: impl FnOnce(&[u8])) -> Poll<Input> {
+        let read = self.stream.poll_read_with(cx, len_max, |bytes| match self.tls.get() {
             _ if bytes.is_empty() => Input::Ended,
             Some(tls) => self.decrypt(tls, bytes, take),
             None => {
