@@ -4,8 +4,8 @@
 //! an allocation would eventually fail, or the kernel would kill the process. The server still accepts deletes, session
 //! closes and reads.
 //!
-//! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures after
-//! every [`CHECK_AFTER_BYTES`] bytes written to the log.
+//! The caller measures memory on each tick. Clients can write a lot between ticks, so the caller also measures as the
+//! log grows ([`CHECK_DIVISOR`]).
 //!
 //! Deleted znodes may share their pages with others that remain. The kernel cannot take such memory back, and only
 //! data of a similar size can reuse it. So it may make up half of the reserve at most. After a large cleanup,
@@ -23,13 +23,17 @@ const RESERVE_DIVISOR: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// Writes resume when the free memory is at least `reserve + reserve / RESUME_DIVISOR`.
 const RESUME_DIVISOR: u64 = 4;
-/// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`.
-const STEP_DOWN_DIVISOR: u64 = 8;
+/// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`. It still applies the
+/// writes that are in flight then.
+const STEP_DOWN_DIVISOR: u64 = 4;
 /// What a load needs per znode until the tree is complete. A start, a snapshot from the leader and a truncation all load
 /// the tree. The server has no clients then, so the reserve covers this up to about 25 million znodes.
 const LOAD_BYTES_PER_ZNODE: u64 = 40;
-/// Memory use is measured again as soon as this many bytes have been written to the log.
-const CHECK_AFTER_BYTES: u64 = 16 << 20;
+/// Memory use is measured again when the log has gained the free memory divided by this number, within bounds. Each
+/// logged byte can take several in memory.
+const CHECK_DIVISOR: u64 = 16;
+const CHECK_BYTES_MIN: u64 = 1 << 20;
+const CHECK_BYTES_MAX: u64 = 16 << 20;
 
 /// The bytes that a server with a memory `limit` keeps free.
 pub fn reserve(limit: u64) -> u64 {
@@ -55,7 +59,7 @@ pub struct MemoryReport {
     pub used: u64,
     /// The memory that the process may use.
     pub limit: u64,
-    /// The part of `used` that holds no allocated block.
+    /// The part of `used` that holds no allocated block, or only the buffers of connections.
     pub reusable: u64,
 }
 
@@ -73,8 +77,9 @@ impl MemoryReport {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     is_low: bool,
-    /// The total number of bytes that had been passed to the log when memory use was last measured.
-    log_consumed: u64,
+    /// The log's total and the free memory at the last measurement, in bytes.
+    log_bytes: u64,
+    free: u64,
 }
 
 impl Memory {
@@ -83,20 +88,20 @@ impl Memory {
         self.is_low
     }
 
-    /// Whether to check the memory now instead of at the next tick. This is the case once `CHECK_AFTER_BYTES` were
-    /// written to the log since the last check.
-    pub(super) const fn is_due(&self, common: &Common) -> bool {
-        common.space().consumed().abs_diff(self.log_consumed) >= CHECK_AFTER_BYTES
+    /// Whether to check the memory now instead of at the next tick. `log_bytes` is the total that the log has got so far,
+    /// or has yet to take.
+    pub(super) fn is_due(&self, log_bytes: u64) -> bool {
+        log_bytes.abs_diff(self.log_bytes) >= (self.free / CHECK_DIVISOR).clamp(CHECK_BYTES_MIN, CHECK_BYTES_MAX)
     }
 
     /// Tells the pipeline to refuse writes that add data while free memory is low. Returns true if memory is almost
     /// exhausted, in which case a learner must leave the ensemble.
-    pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport) -> bool {
+    pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport, log_bytes: u64) -> bool {
         let MemoryReport { used, limit, .. } = report;
         let view = common.pipeline().view();
         let (znodes, data) = (view.node_count() as u64, view.approximate_memory());
-        self.log_consumed = common.space().consumed();
         let free = report.free();
+        (self.log_bytes, self.free) = (log_bytes, free);
         common.snapshots_mut().note_memory(data, free);
         let is_low = report.lacks(wanted_free(limit, znodes, self.is_low));
         if is_low != self.is_low {

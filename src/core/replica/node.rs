@@ -273,13 +273,24 @@ impl Replica {
     /// Whether the caller should measure memory use now, instead of at the next tick. This is the case after many
     /// writes to the log. The caller reports the result with [`Self::report_memory`].
     pub fn is_memory_check_due(&self) -> bool {
-        self.memory.is_due(&self.common)
+        self.memory.is_due(self.log_bytes())
+    }
+
+    /// All bytes that were passed to the log, or wait for it.
+    fn log_bytes(&self) -> u64 {
+        self.common.space().consumed() + self.member().map_or(0, Member::backlog_bytes)
+    }
+
+    /// The size of a leader's proposals that wait for a quorum. Only a learner that lags has more than these to receive.
+    pub fn outstanding_bytes(&self) -> usize {
+        self.member().map_or(0, Member::outstanding_bytes)
     }
 
     /// Reports a memory measurement.
     pub fn report_memory(&mut self, now: Now, report: MemoryReport) {
         self.common.set_now(now);
-        let is_exhausted = self.memory.update(&mut self.common, report);
+        let log_bytes = self.log_bytes();
+        let is_exhausted = self.memory.update(&mut self.common, report, log_bytes);
         if is_exhausted && let Mode::Member(member) = &mut self.mode {
             member.handle_memory_exhausted(&mut self.common);
         }

@@ -31,7 +31,7 @@ use crate::rt::executor::{self, Alarm, JoinHandle, spawn_local};
 use crate::rt::inbox::{self, Receiver, Sender};
 use crate::rt::listener::{BindError, HeldPort, Listener};
 use crate::rt::memory::{self, Memory};
-use crate::rt::{clock, limits, process};
+use crate::rt::{allocator, clock, limits, process};
 
 use super::acceptor::{ClientAddresses, Limits, PortManager};
 use super::archiver::{ArchiverThread, Exchange};
@@ -440,6 +440,8 @@ impl Server {
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         prepare_limits();
         align_lengths(&mut options);
+        let memory = Memory::find();
+        allocator::fit_huge_pages(memory.limit());
         let data_dir = options.data_dir();
         let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
         let Opened { folder, recovered, standing, restored } = locked.open()?;
@@ -472,7 +474,6 @@ impl Server {
         for limit in &options.shard.core.limits {
             shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
         }
-        let memory = Memory::find();
         shared.report_memory(memory.usage());
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),

@@ -255,7 +255,7 @@ impl Member {
         self.run(common, |role, cx| match role {
             Role::Following(following) if following.is_serving() => {
                 cx.abstain();
-                Err(StepDown::because("there is no memory for more data: raise the memory limit, or delete znodes"))
+                Err(StepDown::because("there is no memory for more data: raise the memory limit, delete znodes, or check whether the disk keeps up"))
             }
             _ => Ok(()),
         });
@@ -413,6 +413,15 @@ impl Member {
 
     pub(crate) fn is_transferring(&self) -> bool {
         self.leading().is_some_and(Leading::is_transferring)
+    }
+
+    /// The bytes of a learner's records that wait for log space.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        if let Role::Following(following) = &self.role { following.backlog_bytes() } else { 0 }
+    }
+
+    pub(crate) fn outstanding_bytes(&self) -> usize {
+        self.leading().map_or(0, |leading| leading.zab().outstanding_bytes())
     }
 
     pub(crate) fn read_pause(&self) -> Duration {

@@ -33,7 +33,9 @@ impl Pace {
             let earned = |limit: u64| (limit as f64 * done * share) as u64;
             grown.records > earned(limit.records) + lead.records || grown.bytes > earned(limit.bytes) + lead.bytes
         };
-        match (is_ahead_by(LEEWAY, AIM), is_ahead_by(LEAD_MAX, 1.0)) {
+        // The limit is low if little memory is free, and the lead keeps old states in memory too.
+        let lead_max = Growth { bytes: LEAD_MAX.bytes.min(limit.bytes / 4), ..LEAD_MAX };
+        match (is_ahead_by(LEEWAY, AIM), is_ahead_by(lead_max, 1.0)) {
             (_, true) => Self::FarBehind,
             (true, false) => Self::Behind,
             (false, false) => Self::InTime,

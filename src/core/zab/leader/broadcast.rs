@@ -66,6 +66,11 @@ impl Leader {
         self.outstanding.len()
     }
 
+    /// The size of those proposals, in bytes.
+    pub const fn outstanding_bytes(&self) -> usize {
+        self.outstanding_bytes
+    }
+
     /// Sends a transaction to all followers. At the same time, the caller appends the transaction to the leader's log.
     /// This function never waits. A transaction that follows an uncommitted reconfiguration is sent only after that
     /// reconfiguration commits. It is never sent if the reconfiguration chooses another leader.

@@ -256,6 +256,23 @@ impl Links {
         }
     }
 
+    /// Closes every link that has more than `bytes_max` queued, because the memory is needed.
+    pub(super) fn close_lagging(&self, bytes_max: usize) {
+        let lagging = |(&id, link): (&LinkId, &Link)| {
+            let bytes = link.outbox.queue_bytes();
+            (bytes > bytes_max).then(|| (id, link.stream.peer(), bytes))
+        };
+        let lagging: Vec<_> = self.links.borrow().iter().filter_map(lagging).collect();
+        for (id, peer, bytes) in lagging {
+            tracing::warn!(
+                target: "ensemble",
+                link = id.0, %peer, bytes,
+                "too much data is queued for a learner while memory is short, closing connection; more memory allows more"
+            );
+            self.lost(id);
+        }
+    }
+
     /// Discards the send queues of all closed links if together they hold more than `bytes_max` unsent bytes. Without
     /// this limit, a learner that keeps reconnecting could leave one more full queue in memory each time.
     fn limit_ending(&self, bytes_max: usize) {

@@ -17,7 +17,7 @@ const BACKLOG_BYTES_MAX: u64 = SHORT_BACKLOG_BYTES_MAX + WAITING_BYTES_MAX as u6
 // The leader holds requests back before a follower that its quorum needs has to leave.
 const _: () = assert!(BACKLOG_BYTES_MAX > OUTSTANDING_BYTES_MAX as u64 + BATCH_COST_MAX);
 
-/// The limit of a learner that has caught up, while its disk is full or its memory is low. It is larger than the
+/// The limit of a learner that has caught up, while its disk is full. It is larger than the
 /// leader's history (64 MiB, `zab::history`), which may arrive at once.
 const SHORT_BACKLOG_BYTES_MAX: u64 = 128 << 20;
 
@@ -71,7 +71,7 @@ impl Backlog {
         if self.queued.is_empty() {
             self.queue_open();
         }
-        let is_short = self.has_caught_up && (common.space().is_disk_full() || common.pipeline().is_memory_low());
+        let is_short = self.has_caught_up && common.space().is_disk_full();
         let bytes_max = if is_short { SHORT_BACKLOG_BYTES_MAX } else { BACKLOG_BYTES_MAX };
         let is_within_limit = self.queued_bytes() <= bytes_max;
         self.append_backlog(common);

@@ -305,6 +305,11 @@ impl Following {
         }
     }
 
+    /// The bytes of the records that wait for log space.
+    pub(crate) fn backlog_bytes(&self) -> u64 {
+        self.backlog.queued_bytes()
+    }
+
     /// The time at which this learner's lease from the leader expires. `None` if the learner is not serving clients.
     pub(crate) fn lease(&self) -> Option<Instant> {
         self.is_serving().then(|| self.zab.serves_until())

@@ -186,7 +186,7 @@ fn a_follower_without_memory_leaves_and_comes_back() {
         let now = world.now();
         world.servers.get_mut(&1).unwrap().report_memory(now, MemoryReport { used, limit: 1000, reusable: 0 });
     };
-    measure(&mut world, 950);
+    measure(&mut world, 930);
     world.run(100);
     assert_eq!(world.serving_states()[0], ServingState::Following, "memory is short, and it still follows");
     let session = world.open_session(2);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::metrics::Counter;
+use crate::replica::MemoryReport;
 use crate::zab::OUTSTANDING_MAX;
 use ServingState::{Following, Leading};
 
@@ -38,7 +39,9 @@ fn a_bulk_load_survives_a_stall_of_all_followers_disks() {
     world.run(3_000);
     assert_eq!(world.serving_states(), [Following, Following, Leading]);
     assert!(stalled(&world.servers[&3]) > 0);
-    world.servers.get_mut(&1).unwrap().common_mut().pipeline_mut().refuse_growth(true);
+    let (now, low) = (world.now(), MemoryReport { used: 500 << 20, limit: 512 << 20, reusable: 0 });
+    assert!(world.servers[&1].is_memory_check_due(), "the backlog takes memory although the log takes nothing");
+    world.servers.get_mut(&1).unwrap().report_memory(now, low);
     world.space(2, u64::MAX / 2, false);
     assert!(world.servers[&2].published_version().znode("/300").is_some());
     assert_eq!(world.serving_states()[0], ServingState::Looking, "server 1 has no memory for its backlog");
