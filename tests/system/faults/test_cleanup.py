@@ -1,9 +1,13 @@
 """Freed memory returns to the kernel, and a server that was full accepts data again after a cleanup."""
 
+import itertools
+from pathlib import Path
+
 import pytest
 
 from tests.system.faults.helpers import MIB, limit
 from tests.system.lib.client import OK, SESSION_MS, Client
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import OPEN, Op, create_body, i32, multi_body, path_version, path_watch
 from tests.system.lib.wait import wait_for
 
@@ -39,6 +43,10 @@ def wait_accepting(client):
     wait_for("writes are accepted again", lambda: client.create("/again").err == OK, RELEASE_SECONDS_MAX)
 
 
+def has_huge_pages(server):
+    return "THP_enabled:\t1" in Path(f"/proc/{server.pid}/status").read_text()
+
+
 def wait_shrunk(server, mib):
     wait_for(
         lambda: f"the server shrinks from {server.memory('RssAnon'):.0f} MiB to {mib:.0f} MiB",
@@ -65,12 +73,15 @@ def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, 
 def test_the_memory_returns_although_each_page_keeps_a_znode(start_server, shards):
     """After a start from a snapshot, that is so for every cleanup."""
     server = start_server(CONFIG | {"zoo.shards": shards})
-    client, empty = Client(server), server.memory("RssAnon")
+    client, empty, had_huge_pages = Client(server), server.memory("RssAnon"), has_huge_pages(server)
     assert apply(client, creates(PATHS), 150) == 150
     grown = server.memory("RssAnon") - empty
     assert apply(client, deletes(set(PATHS) - set(PATHS[::10])), 150) == 150
     wait_shrunk(server, empty + grown / 3)
     assert client.get("/small-00149-990").data == bytes(300)
+    assert not has_huge_pages(server), "the kernel would fill the emptied pages again"
+    assert apply(client, LARGE, 300) == 300
+    wait_for("huge pages resume", lambda: has_huge_pages(server) == had_huge_pages)
 
 
 @pytest.mark.parametrize("shards", [pytest.param(1, marks=pytest.mark.full), 8])
@@ -97,6 +108,33 @@ def test_large_values_use_the_memory_of_a_cleanup_after_a_restart(cgroup, start_
     assert apply(client, deletes(set(PATHS) - set(PATHS[::10])), groups) == groups
     wait_shrunk(server, LIMIT_MIB / 3)
     assert LIMIT_MIB * MIB / 3 < apply(client, LARGE) * len(LARGE) < LIMIT_MIB * MIB
+
+
+@pytest.mark.full
+@pytest.mark.cgroups
+def test_a_full_ensemble_survives_a_rolling_restart(cgroup, new_ensemble):
+    """The memory is that of the Helm chart. A start must not need more than the member had while it ran."""
+    launches = [cgroup(512 * MIB) for _ in range(3)]
+    ensemble = new_ensemble(config=CONFIG | {"tickTime": 2000, "preAllocSize": 64 << 10, "zoo.failover": 0})
+    for member, launch in zip(ensemble.members.values(), launches, strict=True):
+        member.launch = launch
+    leader = ensemble.start()
+    client, rounds = Client(ensemble[leader]), itertools.count()
+    assert not has_huge_pages(ensemble[leader]), "the control group would count memory that the server does not see"
+    groups = apply(client, LARGE)
+    assert 400 < groups < 2000
+
+    def is_reported_by_a_follower():
+        """The leader may release some memory, and accept more."""
+        apply(client, LARGE.replace(b"large", b"%05d" % next(rounds)))
+        done = zoo_server("status", "--server", ensemble[leader % 3 + 1].address)
+        return done.returncode == 3 and "memory" in done.stdout
+
+    wait_for("`status` finds the full leader", is_reported_by_a_follower)
+    for identity in ensemble.ids:
+        ensemble.stop(identity)
+        ensemble.start([identity])
+        assert Client(ensemble[identity]).exists(f"/large-{groups - 1:05}-24")
 
 
 @pytest.mark.parametrize(
@@ -133,7 +171,11 @@ def test_a_cleanup_that_empties_no_page(cgroup, start_server, restarts):
         server.start()
     client = Client(server)
     apply(client, LARGE.replace(b"large", b"first"))
+    full = server.memory("RssAnon")
     assert apply(client, deletes(PATHS[::2]), groups) == groups
+    if restarts:
+        # The allocator counts most holes in their pages only when the defragmentation has reached them.
+        wait_shrunk(server, 0.85 * full)
     wait_accepting(client)
     assert apply(client, creates(PATHS[::2]), groups // 2) == groups // 2
     assert apply(client, LARGE) < 2000 and client.exists("/again")

@@ -1,13 +1,19 @@
 """Honest clients that need much of a small server. They may have to wait, but get no error and keep their connections."""
 
+import os
+import select
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from signal import SIGCONT
 
 import pytest
 
+from tests.system.ensemble.sickness import FOLLOWER, LEADER, OTHER, frozen_disk
 from tests.system.faults.helpers import MIB, limit
 from tests.system.hostile.arena import fill
 from tests.system.lib.client import NO_NODE, OK, Client
+from tests.system.lib.disks import mounted
 from tests.system.lib.frames import Op, multi_body, path_watch, set_data_body
 from tests.system.lib.wait import wait_for
 
@@ -20,8 +26,13 @@ GET = Op.GET_DATA, path_watch("/value", False)
 
 
 @pytest.fixture(params=[1, 8], ids=lambda shards: f"{shards} shards")
-def server(request, start_server):
-    server = start_server(CONFIG | {"zoo.shards": request.param}, launch=limit("DATA", 512 * MIB))
+def shards(request):
+    return request.param
+
+
+@pytest.fixture
+def server(shards, start_server):
+    server = start_server(CONFIG | {"zoo.shards": shards}, launch=limit("DATA", 512 * MIB))
     with Client(server) as client:
         assert client.create("/value", bytes(LARGE)).err == OK
     return server
@@ -95,9 +106,63 @@ def test_a_herd_writes_large_values(server):
     assert_nothing_refused(server)
 
 
+@pytest.mark.system
+@pytest.mark.fallback
+@pytest.mark.parametrize("size, count", [(15_000, 4), pytest.param(100_000, 1, marks=pytest.mark.full)])
+def test_requests_that_pile_up_during_a_stall_stay_in_their_sockets(start_server, shards, size, count):
+    """Together they exceed the budget for buffers."""
+    server = start_server(CONFIG | {"zoo.shards": shards}, launch=limit("DATA", 256 * MIB))
+    clients, body = herd(server, 2500), set_data_body("/", bytes(size), -1)
+    server.pause()
+    for client in clients:
+        client.send(b"".join(client.encode(Op.SET_DATA, body) for _ in range(count)))
+    server.send_signal(SIGCONT)
+    assert all(map(read_all, clients))
+    assert_nothing_refused(server)
+
+
+@pytest.mark.full
+@pytest.mark.quiet
+@pytest.mark.cgroups
+@pytest.mark.parametrize("fault", ["paused", pytest.param("frozen disk", marks=pytest.mark.ext4)])
+def test_a_follower_that_lags_exhausts_no_memory(cleanup, cgroup, new_ensemble, fault):
+    """Each member has 512 MiB, and misses or keeps more than that."""
+    folders = {FOLLOWER: os.path.join(cleanup.enter_context(mounted("ext4", 2000)), "data")} if fault == "frozen disk" else {}
+    launches = [cgroup(512 * MIB) for _ in range(3)]
+    ensemble = new_ensemble(config=CONFIG | {"syncLimit": 60, "zoo.failover": 0}, folders=folders)
+    for member, launch in zip(ensemble.members.values(), launches, strict=True):
+        member.launch = launch
+    ensemble.start([OTHER, LEADER])
+    assert ensemble.start([FOLLOWER]) == LEADER
+    client, sick, term = Client(ensemble[LEADER]), ensemble[FOLLOWER], ensemble.term()
+    assert all(client.create(f"/{number}", bytes(LARGE)).err == OK for number in range(200))
+    with ExitStack() as stack:
+        if fault == "paused":
+            sick.pause()
+            stack.callback(sick.send_signal, SIGCONT)
+        else:
+            stack.enter_context(frozen_disk(sick))
+        for number in range(600):
+            assert client.set("/0", bytes(LARGE)).err == OK and client.create(f"/small{number}").err == OK
+    ensemble.wait_settled()
+    assert ensemble.term() == term
+
+
+@pytest.mark.system
+def test_a_herd_that_pauses_delays_nobody(server):
+    """The herd has asked for more than the memory. Its responses share the value."""
+    paused, started = herd(server, 400, [GET] * 2), select.poll()
+    for client in paused:
+        started.register(client.socket.sock, select.POLLIN)
+    wait_for("each client has the start of a response", lambda: len(started.poll(0)) == len(paused))
+    assert min(ask_together(server, 4, [GET] * 6)) > LARGE
+    assert min(map(read_all, paused[::20])) > LARGE
+    assert_nothing_refused(server)
+
+
 @pytest.mark.full
 def test_clients_that_do_not_read_make_way(server):
-    stalled = herd(server, 400, [GET] * 10)
+    stalled = herd(server, 400, [(Op.MULTI_READ, multi_body([GET]))] * 10)
     [reader] = herd(server, 1)
     wait_for("some are closed", lambda: reader.ask(*GET).err == OK and "client has stopped reading" in server.log())
     assert {response.err for response in reader.ask_all(GET[0], [GET[1]] * 10)} == {OK}
@@ -113,7 +178,6 @@ def test_watches_on_many_long_paths(server):
 
 @pytest.mark.full
 @pytest.mark.quiet
-@pytest.mark.parametrize("shards", [1, 8])
 def test_a_herd_writes_more_than_the_memory_through_a_follower(new_ensemble, shards):
     """The history of recent writes has kept 500 values of any size, and that has ended the follower."""
     ensemble = new_ensemble(config=CONFIG | {"zoo.shards": shards})

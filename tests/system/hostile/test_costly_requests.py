@@ -10,7 +10,7 @@ import time
 
 import pytest
 
-from tests.system.hostile.arena import fill
+from tests.system.hostile.arena import fill, stay
 from tests.system.lib.client import NO_NODE, OK, Client, Gone
 from tests.system.lib.frames import (
     ALL,
@@ -580,6 +580,26 @@ def test_children_that_nobody_reads(arena):
 
     # Allow one response of 5 MB per client, and no more.
     arena.check_memory(lambda: arena.check_latency(strike), 40 * 5 / 4, kept_mb=100)
+
+
+@pytest.mark.parametrize("children", [pytest.param(990, marks=pytest.mark.full), 4000])
+def test_lists_behind_writes(arena, children):
+    """100 clients each send a write and 255 lists. The lists of all become due at once, when the writes commit."""
+    fill(arena.client(), "/list", children, name="{:010}")
+    path = path_watch("/list", False)
+    reads = [(Op.GET_CHILDREN, path), (Op.MULTI_READ, multi_body([(Op.GET_CHILDREN, path)])), (Op.GET_ALL_CHILDREN_NUMBER, path[:-1])]
+    burst = b"".join(frame(request(1, *each)) for each in [(Op.SET_DATA, set_data_body("/list", b"", -1)), *reads * 85])
+
+    def strike():
+        greedy = [arena.client() for _ in range(100)]
+        for other in greedy:
+            other.socket.send(burst)
+        assert all(isinstance(other.socket.receive(WAIT_SECONDS_MAX), bytes) for other in greedy)
+        stay()
+        for other in greedy:
+            other.socket.close(reset=True)
+
+    arena.check_latency(strike)
 
 
 @pytest.mark.full

@@ -1,5 +1,6 @@
 """Control groups that limit a server."""
 
+import itertools
 import os
 from pathlib import Path
 
@@ -7,6 +8,7 @@ from tests.system.lib.wait import wait_for
 
 # The file with the limit, in versions 1 and 2 of control groups.
 LIMIT_FILES = {"memory": ("memory.limit_in_bytes", "memory.max"), "cpu": ("cpu.cfs_quota_us", "cpu.max")}
+_NUMBERS = itertools.count()
 
 
 def new_cgroup(stack, limit, controller="memory"):
@@ -14,7 +16,7 @@ def new_cgroup(stack, limit, controller="memory"):
     launch.py for the child. A limit for the controller "cpu" is in microseconds per 100 ms."""
     root = Path("/sys/fs/cgroup", controller)
     root, name = (root, LIMIT_FILES[controller][0]) if root.is_dir() else (root.parent, LIMIT_FILES[controller][1])
-    outer = root / f"zoo-test-{os.getpid()}"
+    outer = root / f"zoo-test-{os.getpid()}-{next(_NUMBERS)}"
     inner = outer / "inner"
     outer.mkdir()
     stack.callback(outer.rmdir)
