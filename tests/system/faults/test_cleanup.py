@@ -118,6 +118,7 @@ def test_a_full_ensemble_survives_a_rolling_restart(cgroup, new_ensemble):
     ensemble = new_ensemble(config=CONFIG | {"tickTime": 2000, "preAllocSize": 64 << 10, "zoo.failover": 0})
     for member, launch in zip(ensemble.members.values(), launches, strict=True):
         member.launch = launch
+        member.extra_lines = [f"{line};{ensemble[identity].address}" for identity, line in zip(ensemble.ids, member.extra_lines)]
     leader = ensemble.start()
     client, rounds = Client(ensemble[leader]), itertools.count()
     assert not has_huge_pages(ensemble[leader]), "the control group would count memory that the server does not see"

@@ -29,6 +29,8 @@ const LOG_PER_SNAPSHOT: u64 = 2;
 /// write snapshots of a small tree very often. The actual threshold is a random value between half the limit and the
 /// full limit, so it can be below this bound.
 const LOG_BYTES_MIN: u64 = 256 << 20;
+/// What a small server needs beside a snapshot: for the copies of heavy writes, and for a learner that lags.
+const IN_FLIGHT_BYTES: u64 = 96 << 20;
 /// The log may gain this much during a snapshot, however little memory is free.
 const GROWTH_BYTES_MIN: u64 = 32 << 20;
 /// The number of different thresholds for a limit.
@@ -47,13 +49,14 @@ fn txns_for(weight: u64) -> u64 {
 /// What the log may gain during the snapshot of a tree with this [`weight`], which takes `tree_bytes` of memory.
 ///
 /// The snapshot keeps the old state of each znode that changes before it is written. Those take up to a quarter of the
-/// tree's memory. They may have only a quarter of the free memory, because the writes in flight need it too.
+/// tree's memory. So the limit is lower if less memory is free than twice the tree, besides [`IN_FLIGHT_BYTES`].
 pub(super) fn growth_max(weight: u64, tree_bytes: u64, free_bytes: u64) -> Growth {
-    let bytes = tree_bytes.min(free_bytes / 2);
+    let spare = free_bytes.saturating_sub(IN_FLIGHT_BYTES) / 2;
+    let bytes = tree_bytes.min(spare);
     let weight = (weight as f64 * bytes as f64 / tree_bytes as f64) as u64;
     Growth {
         records: Growth::FREE.records.max(txns_for(weight)),
-        bytes: free_bytes.clamp(GROWTH_BYTES_MIN, Growth::FREE.bytes).max(LOG_PER_SNAPSHOT * bytes),
+        bytes: (LOG_PER_SNAPSHOT * spare).clamp(GROWTH_BYTES_MIN, Growth::FREE.bytes).max(LOG_PER_SNAPSHOT * bytes),
     }
 }
 
@@ -154,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_growth_during_a_snapshot_follows_the_tree_and_the_free_memory() {
-        let of = |znodes: u64, free: u64| growth_max(znodes, 320 * znodes, free);
+        let of = |znodes: u64, free: u64| growth_max(znodes, 320 * znodes, free.saturating_add(IN_FLIGHT_BYTES));
         assert_eq!(of(5, u64::MAX), Growth::FREE);
         assert_eq!(of(1_000_000, u64::MAX), Growth { records: 2_000_000, bytes: 640_000_000 });
         assert_eq!(of(40_000_000, u64::MAX), Growth { records: 10_000_000, bytes: 25_600_000_000 });
