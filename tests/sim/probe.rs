@@ -159,8 +159,14 @@ impl World {
     fn miss_close(&mut self) -> Result<(), Stop> {
         self.server_end()?.close = Close::WillBeLost;
         let is_lost = |world: &mut Self| world.server_end().is_ok_and(|end| end.close == Close::WasLost);
-        if !self.probe_waits(TIMEOUT_SHORT + 2 * PATIENCE, is_lost)? {
-            return Err(Stop::Violation("its session does not expire".to_owned()));
+        // Late packets can cause an election. The connection outlasts it, and the new leader starts the timeout again.
+        for attempt in 1.. {
+            let elections = self.stats.elections;
+            if self.probe_waits(TIMEOUT_SHORT + 2 * PATIENCE, is_lost)? {
+                break;
+            } else if self.stats.elections == elections || attempt == 3 {
+                return Err(Stop::Violation("its session does not expire".to_owned()));
+            }
         }
         self.connection().ping();
         match self.probe_waits(PATIENCE, |_| false) {
