@@ -5,6 +5,7 @@ import errno
 import os
 import subprocess
 import tempfile
+from pathlib import Path
 
 from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client
 from tests.system.lib.wait import wait_for
@@ -46,6 +47,30 @@ def mounted(kind, megabytes=160):
         finally:
             # The kernel may still be busy with the files of a process that has just ended.
             _run("umount", "--lazy", point)
+
+
+def disk_queue(folder):
+    """The folder in /sys that describes the disk of `folder`, which need not exist yet. None if the file system names no
+    disk, as tmpfs, btrfs and overlays do."""
+    folder = Path(folder).absolute()
+    number = next(path for path in (folder, *folder.parents) if path.exists()).stat().st_dev
+    device = Path(f"/sys/dev/block/{os.major(number)}:{os.minor(number)}").resolve()
+    # A partition has the queue of its disk.
+    return next((queue for queue in (device / "queue", device.parent / "queue") if queue.is_dir()), None)
+
+
+def claim_disk(folder, **properties):
+    """The options of launch.py with which a program reads these properties of the disk of `folder`. They need root. The
+    kernel still knows the truth, so durable writes stay durable."""
+    if not (queue := disk_queue(folder)):
+        raise OSError(f"{folder} is on no disk that could claim {properties}")
+    return [word for name, value in properties.items() for word in ("--cover", str(queue / name), str(value))]
+
+
+def claim_fua(folder, has_fua=True):
+    """With `launch=claim_fua(disk)`, a server commits as on most NVMe disks: through the ring, with RWF_DSYNC. With
+    `has_fua=False`, it writes and then calls fdatasync. Both hold whatever the real disk and ZOO_TEST_FUA say."""
+    return claim_disk(folder, fua=int(has_fua), write_cache="write back")
 
 
 @contextlib.contextmanager

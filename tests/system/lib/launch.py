@@ -6,6 +6,7 @@
 --group FOLDER           in this control group
 --mount KIND OPTIONS DIR with this file system mounted, in a mount namespace of its own
 --write FILE TEXT        after writing this file, for example into such a mount
+--cover FILE TEXT        with this text in place of a file of /sys or /proc, in a mount namespace of its own
 --refuse CALL ERROR      make a system call fail, as containers do: `--refuse io_uring_setup EPERM`. The error
                          KILL ends the process. `CALL:N` applies only if the first argument is N.
 --only CALL,CALL...      end the process for any other system call, as systemd's SystemCallFilter does
@@ -18,8 +19,10 @@ import resource
 import signal
 import struct
 import sys
+import tempfile
 
 PR_SET_PDEATHSIG = 1
+MS_BIND = 0x1000
 ALLOW, KILL, ERRNO, EQUAL = 0x7FFF0000, 0x80000000, 0x00050000, 4  # from seccomp.h
 
 
@@ -43,15 +46,23 @@ def refuse(calls):
     install_filter(ALLOW, [(call, KILL if error == "KILL" else ERRNO | getattr(errno, error)) for call, error in calls])
 
 
-def mount(kind, options, folder):
+def mount(kind, options, folder, source="none", flags=0):
     libc = ctypes.CDLL(None, use_errno=True)
     clone_newns, ms_rec_private = 0x20000, ctypes.c_ulong(0x44000)
     if (
         libc.unshare(clone_newns)
         or libc.mount(None, b"/", None, ms_rec_private, None)
-        or libc.mount(b"none", folder.encode(), kind.encode(), ctypes.c_ulong(0), options.encode())
+        or libc.mount(source.encode(), folder.encode(), kind.encode(), ctypes.c_ulong(flags), options.encode())
     ):
         raise OSError(ctypes.get_errno(), f"mount {folder}")
+
+
+def cover(path, text):
+    """Binds a file with `text` over `path`. The kernel cannot do that twice, because the first file has no name left."""
+    with tempfile.NamedTemporaryFile("w") as file:
+        print(text, file=file, flush=True)
+        os.chmod(file.name, 0o444)
+        mount("", "", path, file.name, MS_BIND)
 
 
 def main():
@@ -67,6 +78,8 @@ def main():
             os.sched_setaffinity(0, map(int, arguments.pop(0).split(",")))
         elif option == "--mount":
             mount(arguments.pop(0), arguments.pop(0), arguments.pop(0))
+        elif option == "--cover":
+            cover(arguments.pop(0), arguments.pop(0))
         elif option == "--write":
             os.makedirs(os.path.dirname(path := arguments.pop(0)), exist_ok=True)
             with open(path, "w") as file:
