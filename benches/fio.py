@@ -2,6 +2,7 @@
 
     fio-profiles/run                              all profiles, about 8 minutes
     fio-profiles/run --only latency               what to expect from a disk; builds nothing
+    fio-profiles/run --only methods               a commit through io_uring beside blocking ones; builds nothing
     fio-profiles/run --only efficiency --rounds 5 --seconds 2
     fio-profiles/run --folder /mnt/nvme/bench     on that device (default: target/ of this clone)
 
@@ -20,7 +21,9 @@ is that of the per-round ratios.
 
 import argparse
 import configparser
+import ctypes
 import io
+import itertools
 import json
 import os
 import shutil
@@ -31,14 +34,18 @@ import sys
 from benches.binaries import bench_binary
 from benches.compare.lib.figures import number, plain, with_unit
 from tests.system import ROOT
+from tests.system.lib.disks import disk_queue
 
 SIZES = [4 << 10, 8 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20]
 TARGET = 0.9
 SNAPSHOT_MIB = 256
-SECTIONS = ("latency", "efficiency", "forms", "snapshot", "read")
+SECTIONS = ("latency", "methods", "efficiency", "forms", "snapshot", "read")
 PERCENTILES = (50, 99, 99.9)
 # A batch of this length holds at least this many writes of 100 bytes, with their paths and headers.
 BATCH, BATCH_WRITES = 64 << 10, 256
+# The jobs of append-written.fio that commit as a server may.
+METHODS = {"ring-dsync": "io_uring with DSYNC", "dsync": "blocking write with DSYNC", "fdatasync": "blocking write, then fdatasync"}
+IO_URING_SETUP = 425
 
 
 def name_of(size):
@@ -57,6 +64,13 @@ def milliseconds(seconds):
 def on_written(size):
     """The options of a job that uses the shared file, in blocks of this size."""
     return {"filename": "written", "unlink": 0, "bs": size, "size": file_size(size)}
+
+
+def has_io_uring():
+    ring = ctypes.CDLL(None).syscall(IO_URING_SETUP, 1, ctypes.create_string_buffer(120))
+    if ring >= 0:
+        os.close(ring)
+    return ring >= 0
 
 
 class Bench:
@@ -123,28 +137,25 @@ class Bench:
             sys.exit(f"fio-profiles/run: {' '.join(command)} failed:\n{run.stdout}{run.stderr}")
         return json.loads(run.stdout)
 
+    def disk_says(self, name):
+        queue = disk_queue(self.folder)
+        return (queue / name).read_text().strip() if queue and (queue / name).exists() else "?"
+
+    def method_of_server(self):
+        """The key in METHODS of a small commit on this disk. It repeats the rule of `Durability::of_device`."""
+        if self.disk_says("fua") != "1" and self.disk_says("write_cache") != "write through":
+            return "fdatasync"
+        return "ring-dsync" if has_io_uring() else "dsync"
+
     def machine(self):
         with open("/proc/cpuinfo") as file:
             model = next((line.split(":")[1].strip() for line in file if line.startswith("model name")), "?")
-        device = os.stat(self.folder).st_dev
-        queue = f"/sys/dev/block/{os.major(device)}:{os.minor(device)}"
-        queue = next(
-            (path for path in (queue + "/queue", os.path.join(os.path.realpath(queue), "..", "queue")) if os.path.isdir(path)), None
-        )
-
-        def says(name):
-            try:
-                with open(os.path.join(queue or "", name)) as file:
-                    return file.read().strip()
-            except OSError:
-                return "?"
-
         kind = subprocess.check_output(["df", "--output=fstype", self.folder], text=True).split()[-1]
         fio = subprocess.run(["fio", "--version"], capture_output=True, text=True).stdout.strip()
         priority = "real-time priority" if self.chrt else "no real-time priority: not allowed here"
         return (
-            f"{os.cpu_count()} cores ({model}), Linux {os.uname().release}, {kind}, write cache: {says('write_cache')}, "
-            f"FUA: {says('fua')}, {fio}, {priority}, load average {os.getloadavg()[0]:.1f}"
+            f"{os.cpu_count()} cores ({model}), Linux {os.uname().release}, {kind}, write cache: {self.disk_says('write_cache')}, "
+            f"FUA: {self.disk_says('fua')}, {fio}, {priority}, load average {os.getloadavg()[0]:.1f}"
         )
 
 
@@ -176,6 +187,21 @@ def latency(bench, rounds):
         f"for a single writer, or {number(found[BATCH]['iops'] * BATCH_WRITES)} /s in batches of {BATCH_WRITES}, "
         "before the costs of CPU and network."
     )
+
+
+def methods(bench, rounds):
+    """Shows the mean time of a commit with each method. fio times a write and its fdatasync apart, so there are no percentiles."""
+    sizes, used = (4096, BATCH), bench.method_of_server()
+    rates = {job: {size: [] for size in sizes} for job in METHODS if job != "ring-dsync" or has_io_uring()}
+    for _, size, job in itertools.product(range(rounds), sizes, rates):
+        rates[job][size].append(bench.fio("append-written.fio", **{job: {"bs": size}})[job]["write"]["iops"])
+
+    def time(job, size):
+        return with_unit(1e6 / middle(rates[job][size]), "us") if job in rates else "not available"
+
+    rows = [[name, *(time(job, size) for size in sizes), "yes" if job == used else "no"] for job, name in METHODS.items()]
+    bench.show("Mean time of one commit by fio", ["Method", *map(name_of, sizes), "The server uses it here"], rows)
+    return rates
 
 
 def efficiency(bench, rounds):
@@ -306,7 +332,9 @@ def main():
         if "latency" in sections:
             result["expectation"] = latency(bench, args.rounds)
             print(f"\n{result['expectation']}", flush=True)
-        if set(sections) != {"latency"}:
+        if "methods" in sections:
+            result["methods"] = methods(bench, args.rounds)
+        if set(sections) - {"latency", "methods"}:
             bench.prepare()
         if "efficiency" in sections:
             result["efficiency"], short = efficiency(bench, args.rounds)
