@@ -388,6 +388,12 @@ def test_rolling_replacement(ensemble, load):
     replacement(ensemble, load, ["zoo", "apache", "zoo"], keeps_data=True)
 
 
+@scenario(full="AAAAA", load=SESSIONS_SURVIVE, config=MIXED)
+def test_rolling_replacement_of_five(ensemble, load):
+    """Five servers, each in turn replaced by one with an empty data folder"""
+    replacement(ensemble, load, ["zoo", "apache"])
+
+
 @pytest.mark.apache
 @scenario(full="ZZZ", only_ours=True, load=SESSIONS_SURVIVE, config=MIXED)
 def test_replacement_by_apache(ensemble, load):
