@@ -25,12 +25,20 @@ jobs:
       fail-fast: false
       matrix:
         group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full", "applications"]' || '["short", "lint", "system"]') }}
-    runs-on: ubuntu-24.04
     timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications') && 180 || 45 }}
+        # ARM reorders memory accesses that x86 keeps in order, and qemu on x86 does not show that.
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
+        exclude:
+          - { runner: ubuntu-24.04-arm, group: lint }
+          - { runner: ubuntu-24.04-arm, group: full }
+          - { runner: ubuntu-24.04-arm, group: applications }
+          - { runner: ubuntu-24.04-arm, group: kernels }
+    runs-on: ${{ matrix.runner }}
     container:
       # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
       image: rust:1.95-bookworm
-      options: --privileged --init --cgroupns host --ulimit memlock=-1 --volume /dev:/dev
+      # /tmp is a volume, because the container's overlay has no disk that could claim FUA.
+      options: --privileged --init --cgroupns host --ulimit memlock=-1 --volume /dev:/dev --volume /tmp
     steps:
       - uses: actions/checkout@v4
         with:
@@ -48,7 +56,7 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs-${{ matrix.group }}
+          name: logs-${{ matrix.group }}-${{ matrix.runner }}
           path: |
             target/test-logs
             /tmp/pytest-of-root/pytest-[0-9]*/*/*.log

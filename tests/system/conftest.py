@@ -15,13 +15,13 @@ from typing import NamedTuple
 
 import pytest
 
-from tests.system import IS_EPOLL, ROOT, TEST_ENV
+from tests.system import IS_EPOLL, IS_FUA, ROOT, TEST_ENV
 
 # pytest explains failed assertions only in the modules that it knows before they are imported.
 _modules = {".".join(path.relative_to(ROOT).with_suffix("").parts) for path in Path(ROOT, "tests/system").glob("*/**/*.py")}
 pytest.register_assert_rewrite(*_modules - sys.modules.keys())
 
-from tests.system.lib import curator, kdc, router, servers
+from tests.system.lib import curator, kdc, router, servers, tracing
 from tests.system.lib.cgroups import new_cgroup
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
@@ -105,6 +105,7 @@ NEEDS = {
     "mounts": Need(mounts("tmpfs"), "allow mounts", False, ("root",)),
     "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
     "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
+    "tracing": Need(tracing.is_available, "use Linux 6.4 or later, with tracefs", False, ("ext4",)),
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
     "tun": Need(lambda: os.access(router.TUN, os.W_OK), f"provide {router.TUN}", False, ("namespaces",)),
     "socket_kill": Need(resets_permitted, "use a kernel that supports `ss --kill`", False, ("namespaces",)),
@@ -192,6 +193,8 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
+    if IS_FUA:
+        require("mounts")
     for marker in item.iter_markers():
         if marker.name in NEEDS:
             require(marker.name)

@@ -1,6 +1,7 @@
 """What several modules of tests/system/faults share."""
 
 import contextlib
+import glob
 import os
 import threading
 import time
@@ -27,6 +28,21 @@ def open_files(server):
     for descriptor in os.scandir(f"/proc/{server.pid}/fd"):
         with contextlib.suppress(FileNotFoundError):
             yield os.readlink(descriptor)
+
+
+def threads_of(server):
+    """The allowed cores of the log, replica and shard threads, by name."""
+    server.check_healthy()
+    found = {}
+    for folder in glob.glob(f"/proc/{server.pid}/task/*"):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"{folder}/comm") as file:  # helper threads end
+            name = file.read().strip()
+            if name in ("zoo-log", "zoo-replica") or name.startswith("zoo-shard"):
+                # A helper thread may have inherited the name.
+                cores = os.sched_getaffinity(int(os.path.basename(folder)))
+                found[name] = found.get(name, cores) & cores
+    assert found.keys() >= {"zoo-log", "zoo-shard-0"}
+    return found
 
 
 def wait_idle(server, share_max):

@@ -1,13 +1,11 @@
 """The server adapts to its host: CPU quotas, and hidden files in /proc and /sys."""
 
-import contextlib
-import glob
 import os
 import socket
 
 import pytest
 
-from tests.system.faults.helpers import NO_DISK_WARNINGS, NO_PROC, NO_SYS, ONLY_PIDS, serves_and_keeps
+from tests.system.faults.helpers import NO_DISK_WARNINGS, NO_PROC, NO_SYS, ONLY_PIDS, serves_and_keeps, threads_of
 from tests.system.lib.servers import Server, four_letters
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
@@ -16,17 +14,7 @@ from tests.system.lib.web import admin_keys, fetch
 def threads(launch, keys=None):
     """Starts a server, and returns the allowed cores of its log, replica and shard threads, by name."""
     with Server("zoo", {"zoo.shards": None} | (keys or {}), launch=launch) as server:
-        server.check_healthy()
-        found = {}
-        for folder in glob.glob(f"/proc/{server.pid}/task/*"):
-            with contextlib.suppress(FileNotFoundError, ProcessLookupError), open(f"{folder}/comm") as file:  # helper threads end
-                name = file.read().strip()
-                if name in ("zoo-log", "zoo-replica") or name.startswith("zoo-shard"):
-                    # A helper thread may have inherited the name.
-                    cores = os.sched_getaffinity(int(os.path.basename(folder)))
-                    found[name] = found.get(name, cores) & cores
-    assert found.keys() >= {"zoo-log", "zoo-shard-0"}
-    return found
+        return threads_of(server)
 
 
 @pytest.mark.cgroups

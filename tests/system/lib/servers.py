@@ -16,6 +16,8 @@ Environment:
     ZOO_SERVER        the binary of "zoo" (default: target/checked/zoo-server of this clone)
     ZOO_APACHE_CP     the class path of "apache" (default: Debian's zookeeper.jar), to compare another release
     ZOO_TEST_SHARDS   the number of shards of "zoo", unless a test sets it (default: the server's own choice)
+    ZOO_TEST_LARGE    if set, "zoo" has eight shards and a separate replica thread, unless a test sets its threads
+    ZOO_TEST_FUA      if set, the disks of "zoo" claim FUA; a test whose data is on no disk is skipped
     ZOO_TEST_IO       `epoll` forbids io_uring, so that "zoo" falls back to epoll (see tests/__init__.py)
     ZOO_TEST_TMP      where the data folders go (default: the system's temporary folder)
     ZOO_TEST_PORTS    the ports that servers may take, as in 34000-34999 (default: 20001-32000)
@@ -36,9 +38,11 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from pathlib import Path
+from unittest import SkipTest
 
-from tests.system import ROOT
+from tests.system import IS_FUA, IS_LARGE, ROOT
 from tests.system.lib.client import OK, Client
+from tests.system.lib.disks import claim_fua, disk_queue
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 APACHE_CLASS_PATH = "/usr/share/java/zookeeper.jar"
@@ -204,7 +208,7 @@ class Server:
         }
         if kind == "zoo" and "ZOO_TEST_SHARDS" in os.environ:
             keys["zoo.shards"] = os.environ["ZOO_TEST_SHARDS"]
-        if kind == "zoo" and "ZOO_TEST_LARGE" in os.environ and not {"zoo.shards", "zoo.pin"} & set(config or {}):
+        if kind == "zoo" and IS_LARGE and not {"zoo.shards", "zoo.pin"} & set(config or {}):
             keys |= thread_keys(8)
         keys.update(config or {})
         self.keys = {key: value for key, value in keys.items() if value is not None}
@@ -242,6 +246,18 @@ class Server:
             file.writelines(f"{key}={value}\n" for key, value in written.items())
             file.writelines(f"{line}\n" for line in self.extra_lines)
 
+    def fua_options(self):
+        """The options of launch.py for ZOO_TEST_FUA. A test's own claim about a disk takes precedence."""
+        options = []
+        for key in ("dataDir", "dataLogDir"):
+            if IS_FUA and self.kind == "zoo" and key in self.keys:
+                folder = Path(self.folder, self.keys[key])
+                if not (queue := disk_queue(folder)):
+                    raise SkipTest("ZOO_TEST_FUA needs the data on a disk with ext4 or XFS; see ZOO_TEST_TMP")
+                if str(queue / "fua") not in (*options, *self.launch):
+                    options += claim_fua(folder)
+        return options
+
     def spawn(self):
         """Starts the process and does not wait for it to serve."""
         assert self.process is None, f"{self.name} runs already"
@@ -252,7 +268,7 @@ class Server:
         with open(self.log_file, "ab") as log:
             self.log_start = log.tell()
             self.process = spawn_child(
-                launched(self.launch, self.command()),
+                launched([*self.fua_options(), *self.launch], self.command()),
                 stdin=subprocess.DEVNULL,
                 stdout=log,
                 stderr=log,

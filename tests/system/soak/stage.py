@@ -6,6 +6,7 @@ import ssl
 import time
 from pathlib import Path
 
+from tests.system import IS_LARGE
 from tests.system.backup.helpers import archiving
 from tests.system.ensemble.secured import Authority
 from tests.system.lib import curator, reconfig, releases
@@ -25,7 +26,7 @@ CONFIG = (
     | reconfig.CONFIG
     | {"preAllocSize": 16 << 10, "snapCount": 10_000, "4lw.commands.whitelist": "*"}
     | {"admin.enableServer": "true", "DigestAuthenticationProvider.superDigest": digest_id("super:secret")}
-    | ({} if "ZOO_TEST_LARGE" in os.environ else {"zoo.shards": 2, "zoo.pin": "false"})
+    | ({} if IS_LARGE else {"zoo.shards": 2, "zoo.pin": "false"})
 )
 # The bound of every wait. It is far above all timeouts, so that only a lack of progress reaches it.
 PATIENCE = 180.0

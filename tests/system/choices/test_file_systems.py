@@ -1,0 +1,108 @@
+"""The server uses what a file system offers, and works without it."""
+
+import contextlib
+import os
+import re
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from tests.system.choices.imitations import preloaded
+from tests.system.faults.helpers import serves_and_keeps
+from tests.system.faults.test_lost_files import SMALL, Writer
+from tests.system.lib.commands import zoo_server
+from tests.system.lib.damage import used_segments
+from tests.system.lib.wait import wait_for
+
+WITHOUT_LEASES = """
+#define F_SETLEASE 1024
+
+int fcntl(int fd, int command, long value) {
+    return command == F_SETLEASE ? (errno = EINVAL, -1) : NEXT(fcntl)(fd, command, value);
+}
+"""
+# The server runs in the parent of its dataDir.
+WITHOUT_SYNC_OF_DATA_DIR = """
+#include <stdio.h>
+#include <sys/stat.h>
+
+int fsync(int fd) {
+    struct stat file, folder;
+    if (fstat(fd, &file) || stat("data", &folder) || file.st_ino != folder.st_ino) return NEXT(fsync)(fd);
+    fputs("the file system refuses a sync\\n", stderr);
+    return errno = EINVAL, -1;
+}
+"""
+
+
+def open_flags(server, file):
+    """The flags of the descriptor with which the server writes `file`."""
+    for descriptor in Path(f"/proc/{server.pid}/fd").iterdir():
+        with contextlib.suppress(FileNotFoundError):
+            if descriptor.samefile(file):
+                flags = int(re.search(r"flags:\s(\d+)", Path(f"/proc/{server.pid}/fdinfo", descriptor.name).read_text())[1], 8)
+                if flags & os.O_RDWR:
+                    return flags
+    raise AssertionError(f"the server does not write {file}")
+
+
+def is_freed_in_pieces(server, cleanup, flags=os.O_PATH):
+    """Whether a segment has lost most of its blocks before its last descriptor is closed. O_PATH does not count as a reader."""
+    writer = Writer(server)
+    writer.write()
+    segment = os.open(used_segments(server.keys["dataDir"])[0], flags)
+    cleanup.callback(os.close, segment)
+    wait_for("the segment is purged", lambda: writer.fill(2) or os.fstat(segment).st_nlink == 0)
+    writer.check(server)
+    return os.fstat(segment).st_blocks * 512 < os.fstat(segment).st_size / 2
+
+
+@pytest.mark.ext4
+@pytest.mark.parametrize("kind", ["ext4", "ramfs"])
+def test_o_direct_and_holes(start_server, mount, cleanup, tmp_path, kind):
+    """ramfs has neither O_DIRECT nor fallocate, and records no creation times."""
+    disk = mount(kind, 500)
+    server = start_server(SMALL | {"dataDir": disk, "snapCount": 4})
+    serves_and_keeps(server)
+    assert bool(open_flags(server, used_segments(disk)[-1]) & os.O_DIRECT) == (kind == "ext4")
+    assert is_freed_in_pieces(server, cleanup) == (kind == "ext4")
+    server.stop()
+    assert zoo_server("backup", "create", server.config_file, "--to", tmp_path / "archive").returncode == 0
+
+
+@pytest.mark.cc
+@pytest.mark.ext4
+def test_purge_without_leases(start_server, mount, cleanup, tmp_path):
+    """The server cannot see a reader, and purges as if there were none."""
+    server = start_server(SMALL | {"dataDir": mount("ext4", 500), "snapCount": 4}, environment=preloaded(tmp_path, WITHOUT_LEASES))
+    assert is_freed_in_pieces(server, cleanup, os.O_RDONLY)
+
+
+@pytest.mark.btrfs
+@pytest.mark.e2fsprogs
+def test_log_on_btrfs_is_written_in_place(start_server, mount):
+    disk = mount("btrfs", 256)
+    serves_and_keeps(start_server(SMALL | {"dataDir": disk}))
+    assert "No_COW" in subprocess.check_output(["lsattr", "-l", used_segments(disk)[-1]], text=True)
+
+
+@pytest.mark.cc
+def test_parent_folder_that_cannot_be_synced(start_server, tmp_path):
+    server = start_server(SMALL, environment=preloaded(tmp_path, WITHOUT_SYNC_OF_DATA_DIR))
+    serves_and_keeps(server)
+    assert "the file system refuses a sync" in server.log()
+
+
+@pytest.mark.seccomp
+@pytest.mark.parametrize("refused", ["renameat2", None], ids=["renames", "exchange"])
+def test_export_replaces_a_folder(start_server, refused):
+    server = start_server(SMALL)
+    server.check_healthy()
+    server.stop()
+    folder = Path(server.data_folder, "version-2")
+    folder.mkdir()
+    (folder / "earlier").touch()
+    assert zoo_server("export", server.config_file, launch=["--refuse", refused, "EINVAL"] if refused else []).returncode == 0
+    [earlier] = folder.parent.glob("*/earlier")
+    assert earlier.parent != folder and any(folder.glob("snapshot.*"))
