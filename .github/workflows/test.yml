@@ -25,7 +25,6 @@ jobs:
       fail-fast: false
       matrix:
         group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full", "applications"]' || '["short", "lint", "system"]') }}
-    timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications') && 180 || 45 }}
         # ARM reorders memory accesses that x86 keeps in order, and qemu on x86 does not show that.
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         exclude:
@@ -34,6 +33,7 @@ jobs:
           - { runner: ubuntu-24.04-arm, group: applications }
           - { runner: ubuntu-24.04-arm, group: kernels }
     runs-on: ${{ matrix.runner }}
+    timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications') && 180 || 45 }}
     container:
       # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
       image: rust:1.95-bookworm
