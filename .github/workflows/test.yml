@@ -1,4 +1,4 @@
-# Runs three groups of tests/run for each change, and the long tests, the applications and Miri every night.
+# Runs three groups of tests/run for each change, and the long tests, the applications, the kernels and Miri every night.
 name: test
 
 on:
@@ -24,7 +24,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full", "applications"]' || '["short", "lint", "system"]') }}
+        group: ${{ fromJSON((github.event_name == 'schedule' || github.event_name == 'workflow_dispatch') && '["full", "applications", "kernels"]' || '["short", "lint", "system"]') }}
         # ARM reorders memory accesses that x86 keeps in order, and qemu on x86 does not show that.
         runner: [ubuntu-24.04, ubuntu-24.04-arm]
         exclude:
@@ -33,7 +33,7 @@ jobs:
           - { runner: ubuntu-24.04-arm, group: applications }
           - { runner: ubuntu-24.04-arm, group: kernels }
     runs-on: ${{ matrix.runner }}
-    timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications') && 180 || 45 }}
+    timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications' || matrix.group == 'kernels') && 180 || 45 }}
     container:
       # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
       image: rust:1.95-bookworm

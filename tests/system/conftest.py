@@ -89,6 +89,7 @@ NEEDS = {
     "chromium": Need(programs("chromium"), "install chromium"),
     "prometheus": Need(files(f"{TEST_ENV}/prometheus/promtool"), "run tests/system/lib/setup"),
     "debhelper": Need(programs("dh", "dpkg-buildpackage"), "install debhelper and build-essential"),
+    "qemu": Need(programs("qemu-system-x86_64", "busybox"), "run tests/system/lib/setup --kernels"),
     "fio": Need(programs("fio"), "install fio"),
     "curl": Need(programs("curl"), "install curl"),
     "openssl": Need(programs("openssl"), "install openssl"),
@@ -140,7 +141,7 @@ def require(name):
 
 # --- groups --------------------------------------------------------------------------------------------
 
-GROUPS = ("short", "system", "full", "release", "applications")
+GROUPS = ("short", "system", "full", "release", "applications", "kernels")
 # What a short test may need. None of it takes root to install.
 BASIC_NEEDS = {"kazoo", "io_uring", "two_cores"}
 
