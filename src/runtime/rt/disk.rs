@@ -8,10 +8,12 @@
 //!
 //! **Durable writes** ([`Durability`]) use either RWF_DSYNC or fdatasync, depending on the device. RWF_DSYNC is used if
 //! the device supports FUA (force unit access) or has no volatile cache. That covers most NVMe devices. A durable write
-//! then needs only one command and one completion.
+//! then needs only one command to the device. It may still pass through kernel worker threads: on Linux 6.12, a worker
+//! completed up to all commits, and on XFS one also began each. A blocking write needs no worker. Nobody has measured
+//! which is faster on real NVMe, so `fio-profiles/run` shows both.
 //!
-//! On all other devices, the log thread writes and then calls fdatasync itself. RWF_DSYNC would be slower there,
-//! because the kernel finishes such a write in a per-core worker thread. That worker has to wait if its core is busy.
+//! On all other devices, the log thread writes and then calls fdatasync itself. RWF_DSYNC was slower there, because
+//! the kernel sends the flush from a per-core worker thread. That worker has to wait if its core is busy.
 //!
 //! The table shows the median time in µs to overwrite 4 KiB, one write at a time. The test machine had 2 cores and used
 //! ext4. Its virtio-blk disk had a volatile cache and no FUA.
@@ -43,7 +45,7 @@
 //! An fsync through the ring runs in a worker thread and costs two thread switches. That is acceptable for a background
 //! sync ([`Operation::Sync`]), but too slow for a commit.
 //!
-//! io_uring's registered buffers and files are not used. Their gain is smaller than the measurement noise. With
+//! Operations use neither registered buffers nor files. Their gain is smaller than the measurement noise. With
 //! registered buffers, the `storage` module could also no longer supply its own buffers.
 //!
 //! A durable write is slower (140 to 260 µs) if it goes to blocks that are preallocated but have never been written. To
@@ -62,17 +64,20 @@
 //! data in it.
 //!
 //! **In-flight buffers.** The kernel holds pointers into the blocks of pending writes. Each block stays in `in_flight`
-//! until its write completes. When the ring is dropped, it waits for all pending writes.
+//! until its write completes. When the ring is dropped, it waits for all pending writes. A killed process cannot
+//! wait, so the ring also holds the locks of the folders (`lock.rs`).
 
 mod call;
+mod error;
 mod folder;
+mod lock;
 mod queue;
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
 use std::fs::{self, File};
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -80,7 +85,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use self::call::Call;
-pub use self::folder::{Durability, FolderLock, LOCK_FILE, OpenError, Options};
+pub use self::error::OpenError;
+pub use self::folder::{Durability, Options};
+pub use self::lock::{FolderLock, LOCK_FILE};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
     UNDER_WAY_MAX,
@@ -180,7 +187,7 @@ impl Ring {
             source,
         })?;
         let mut this = Self {
-            queue: options.io.start(|backend| Queue::new(backend, &bell))?,
+            queue: options.io.start(|backend| Queue::new(backend, &bell, &locks_of(&folders)))?,
             folders,
             files: BTreeMap::new(),
             next_file: 0,
@@ -554,7 +561,7 @@ impl Disk for Ring {
     }
 
     fn free_bytes(&mut self) -> u64 {
-        free_bytes(&self.folders[0].directory)
+        free_bytes(self.folders[0].directory())
     }
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
@@ -584,7 +591,10 @@ impl Disk for Ring {
     }
 
     fn reclaim_directory(&mut self) -> Result<(), DiskError> {
-        self.folders.iter_mut().try_for_each(LockedFolder::reclaim)
+        // One folder may have a new lock although the other has failed.
+        let reclaimed = self.folders.iter_mut().try_for_each(LockedFolder::reclaim);
+        let replaced = self.queue.replace_locks(&locks_of(&self.folders));
+        reclaimed.and_then(|()| replaced.map_err(|error| disk_error("lock", ".", 0, &error)))
     }
 
     fn truncate(&mut self, file: FileId, len: u64) -> Result<(), DiskError> {
@@ -692,7 +702,7 @@ impl Disk for Ring {
                 };
                 let changed_folder = &mut self.folders[changed];
                 changed_folder.is_changed = false;
-                (Call::SyncAll(changed_folder.directory.as_raw_fd()), Subject::SyncNames(changed))
+                (Call::SyncAll(changed_folder.directory().as_raw_fd()), Subject::SyncNames(changed))
             }
         };
         self.in_flight[slot] = Some(InFlight { token, subject, since: Instant::now() });
@@ -730,11 +740,17 @@ impl Drop for Ring {
         let mut done = Vec::new();
         while !self.is_idle() {
             if self.wait(true, &mut done).is_err() {
-                // Leak the blocks, because the kernel may still access them.
+                // Leak the blocks and the locks, because the kernel may still be writing.
                 std::mem::forget(std::mem::replace(&mut self.in_flight, [const { None }; UNDER_WAY_MAX]));
+                return std::mem::forget(std::mem::take(&mut self.folders));
             }
         }
+        self.queue.release_locks();
     }
+}
+
+fn locks_of(folders: &[LockedFolder]) -> Vec<RawFd> {
+    folders.iter().map(|folder| folder.directory().as_raw_fd()).collect()
 }
 
 /// Asserts that a read or write is aligned and not empty, as `storage` guarantees. Returns its length.

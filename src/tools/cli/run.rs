@@ -1,12 +1,15 @@
 //! `zoo-server run`: server startup and shutdown.
 
 use std::backtrace::Backtrace;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::thread;
+use std::time::{Duration, Instant};
 
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{DataDir, Finished};
+use zoo_runtime::rt::disk::FolderLock;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits};
 use zoo_runtime::server::archiver;
@@ -104,6 +107,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         print_text(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
+    wait_for_predecessor(&config.server.log_folder);
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     warn_of_exposed_ports(&config);
     let mut http_options = config.http.clone();
@@ -130,6 +134,25 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         banner(&config, address, secure, server.is_direct(), &urls)
     };
     Ok(Some(Started { server, http, audit, banner, config, data_dir }))
+}
+
+/// `kill -9` returns before its process has released the data folder and the ports. A JVM starts too slowly to notice,
+/// so Apache's restart scripts do not wait. A server that keeps running is reported later, by its lock or its ports.
+fn wait_for_predecessor(folder: &Path) {
+    const EXIT_TIME_MAX: Duration = Duration::from_secs(2);
+    const PAUSE: Duration = Duration::from_millis(50);
+    if FolderLock::is_held(folder) {
+        tracing::info!(
+            target: "server",
+            folder = %folder.display(), "waiting for the lock of the data folder, in case its process is exiting"
+        );
+        let start = Instant::now();
+        while FolderLock::is_held(folder) && start.elapsed() < EXIT_TIME_MAX {
+            thread::sleep(PAUSE);
+        }
+        // The kernel closes the files of a process one after the other.
+        thread::sleep(PAUSE);
+    }
 }
 
 /// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin

@@ -1,7 +1,7 @@
 //! Opens and locks one folder, and chooses how its files are made durable.
 
 use std::fs::{self, File, Metadata, OpenOptions};
-use std::io::{self, Read, Seek, SeekFrom, Write};
+use std::io::{self, Seek, SeekFrom};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -10,16 +10,13 @@ use std::time::{Duration, SystemTime};
 
 use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
 use rustix::io::{Errno, retry_on_intr};
-use thiserror::Error;
 use zoo_core::storage::disk::{Birth, DiskError, FileStat};
 
 use super::disk_error;
-use crate::rt::backend::{BackendError, Choice};
-use crate::rt::owner;
+use super::error::OpenError;
+use super::lock::{FolderLock, LOCK_FILE};
+use crate::rt::backend::Choice;
 use crate::rt::process::disk_space_of;
-
-/// The folder's lock file. It contains the owner's process id.
-pub const LOCK_FILE: &str = ".zoo-server.lock";
 
 /// Two changes within this time may leave the same modification time, because the kernel's file clock is coarse.
 const FILE_CLOCK_STEP: Duration = Duration::from_millis(20);
@@ -73,57 +70,9 @@ impl Durability {
     }
 }
 
-/// Why a data folder cannot be used.
-#[derive(Debug, Error)]
-pub enum OpenError {
-    /// The I/O backend did not start.
-    #[error(transparent)]
-    Backend(#[from] BackendError),
-    /// Another server has locked the folder.
-    #[error("the data folder {folder} is in use by {owner}: two servers must not share one", folder = folder.display())]
-    Locked {
-        /// The path of the locked data folder.
-        folder: PathBuf,
-        /// The lock's owner, if known, for example "process 4711".
-        owner: String,
-    },
-    /// The folder cannot be created, read or written.
-    #[error("the data folder {folder}: {action} failed: {source}", folder = folder.display())]
-    Folder {
-        /// The path of the data folder.
-        folder: PathBuf,
-        /// The operation that failed.
-        action: &'static str,
-        /// The system's error.
-        source: io::Error,
-    },
-    /// Log files are in the snapshot folder, or snapshot or epoch files are in the log folder.
-    #[error("{files} in {folder} must be in {target}: the log belongs in dataLogDir, snapshots and epochs in \
-             dataDir; move these files, or restore the previous folder settings", files = files.join(", "),
-             folder = folder.display(), target = target.display())]
-    Misplaced {
-        /// The misplaced files.
-        files: Vec<String>,
-        /// The folder that contains the files.
-        folder: PathBuf,
-        /// The folder that the files belong in.
-        target: PathBuf,
-    },
-    /// The disk failed its test at startup: data that was written to a test file and synced read back differently.
-    #[error("the data folder {folder}: a block that was written and synced read back different at byte {at}: this disk \
-             cannot be trusted", folder = folder.display())]
-    SelfTestFailed {
-        /// The path of the data folder.
-        folder: PathBuf,
-        /// The offset of the first byte that differs from what was written.
-        at: usize,
-    },
-}
-
 /// The log folder or the snapshot folder.
 pub(super) struct LockedFolder {
     pub(super) path: PathBuf,
-    pub(super) directory: File,
     pub(super) direct: bool,
     pub(super) durability: Durability,
     /// Whether directory entries have changed since the last sync.
@@ -136,14 +85,16 @@ pub(super) struct LockedFolder {
 
 impl LockedFolder {
     /// Creates the folder if it is missing, and locks it.
-    ///
+    pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
+        let held = options.locks.iter().find(|lock| is_same(lock.folder(), folder)).cloned();
+        Self::with_lock(folder, held.map_or_else(|| FolderLock::take(folder), Ok)?, options)
+    }
+
     /// `is_changed` starts as true, so that the first directory sync is not skipped. That sync is needed because the
     /// previous server process may have renamed files without syncing the directory.
-    pub(super) fn open(folder: &Path, options: &Options) -> Result<Self, OpenError> {
+    fn with_lock(folder: &Path, lock: Arc<FolderLock>, options: &Options) -> Result<Self, OpenError> {
         use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
-        let held = options.locks.iter().find(|lock| is_same(&lock.folder, folder)).cloned();
-        let lock = held.map_or_else(|| FolderLock::take(folder), Ok)?;
         // Sync the parent directory, so that the folder itself survives a power failure. Skip the sync if the parent is
         // unreadable, is read-only or does not support syncs.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
@@ -153,11 +104,9 @@ impl LockedFolder {
             }
             _ => {}
         }
-        let directory = File::open(folder).map_err(failed("opening it"))?;
-        let device = directory.metadata().map_err(failed("reading its metadata"))?.dev();
+        let device = lock.directory().metadata().map_err(failed("reading its metadata"))?.dev();
         Ok(Self {
             path: folder.to_owned(),
-            directory,
             direct: options.direct,
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
             is_changed: true,
@@ -180,11 +129,8 @@ impl LockedFolder {
 
     /// The path of the folder or of its lock file, if that path no longer leads to the open one.
     pub(super) fn lost_path(&self) -> Option<PathBuf> {
-        let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| file_stat(&metadata).identity);
-        let paths = [(self.path.clone(), &self.directory), (self.join(LOCK_FILE), &self.lock.file)];
-        let mut lost =
-            paths.into_iter().filter(|(path, open)| identity(fs::metadata(path)) != identity(open.metadata()));
-        lost.next().map(|(path, _)| path)
+        let paths = [(self.path.clone(), self.directory()), (self.join(LOCK_FILE), self.lock.file())];
+        paths.into_iter().find(|(path, open)| !leads_to(path, open)).map(|(path, _)| path)
     }
 
     /// Creates and locks the folder again if it or its lock file is lost.
@@ -192,18 +138,22 @@ impl LockedFolder {
         if self.lost_path().is_none() {
             return Ok(());
         }
+        let failed = |error| disk_error("reopen", ".", 0, &io::Error::other(error));
         let is_missing = !self.path.exists();
-        // A folder that replaces this one may contain a hard link to the same lock file.
-        let _ = self.lock.file.unlock();
+        let lock = self.lock.renew(leads_to(&self.path, self.directory())).map_err(failed)?;
         let options = Options { direct: self.direct, durability: Some(self.durability), ..Options::default() };
-        let fresh =
-            Self::open(&self.path, &options).map_err(|error| disk_error("reopen", ".", 0, &io::Error::other(error)))?;
-        if is_missing && let Ok(before) = self.directory.metadata() {
+        let fresh = Self::with_lock(&self.path, lock, &options).map_err(failed)?;
+        if is_missing && let Ok(before) = self.directory().metadata() {
             // The operator may have restricted the folder. Some file systems refuse this, and the data matters more.
-            let _ = fresh.directory.set_permissions(before.permissions());
+            let _ = fresh.directory().set_permissions(before.permissions());
         }
         *self = fresh;
         Ok(())
+    }
+
+    /// The open directory, which carries a lock.
+    pub(super) fn directory(&self) -> &File {
+        self.lock.directory()
     }
 
     pub(super) fn join(&self, name: &str) -> PathBuf {
@@ -216,7 +166,7 @@ impl LockedFolder {
 
     /// Makes the directory entries durable.
     pub(super) fn sync(&mut self) -> Result<(), DiskError> {
-        self.directory.sync_all().map_err(|error| disk_error("sync", ".", 0, &error))?;
+        self.directory().sync_all().map_err(|error| disk_error("sync", ".", 0, &error))?;
         self.is_changed = false;
         Ok(())
     }
@@ -231,12 +181,10 @@ impl LockedFolder {
     }
 }
 
-/// Unlocks the folder explicitly, because closing the lock file is not enough. If another thread is starting a child
-/// process, the child shares the lock until it calls exec. An immediate restart would then find the folder in use.
-impl Drop for FolderLock {
-    fn drop(&mut self) {
-        let _ = self.file.unlock();
-    }
+/// Whether `path` still names the `open` file or directory.
+fn leads_to(path: &Path, open: &File) -> bool {
+    let identity = |metadata: io::Result<Metadata>| metadata.ok().map(|metadata| file_stat(&metadata).identity);
+    identity(fs::metadata(path)) == identity(open.metadata())
 }
 
 /// Linux grants a write lease only to the sole opener of a file. The answer is `false` where leases are not allowed.
@@ -317,53 +265,4 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
         Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
         result => Ok(result?),
     }
-}
-
-/// The lock on a data folder. Dropping it unlocks the folder.
-#[derive(Debug)]
-pub struct FolderLock {
-    folder: PathBuf,
-    file: File,
-}
-
-impl FolderLock {
-    /// Creates the folder if it is missing, and locks it.
-    ///
-    /// # Errors
-    /// If another process holds the lock, or the lock file cannot be opened.
-    pub fn take(folder: &Path) -> Result<Arc<Self>, OpenError> {
-        let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "creating it", source };
-        owner::create_folders(folder).map_err(failed)?;
-        let file = lock_folder(folder)?;
-        owner::hand_over(&folder.join(LOCK_FILE));
-        owner::hand_over_all(folder);
-        Ok(Arc::new(Self { folder: folder.to_owned(), file }))
-    }
-}
-
-fn lock_folder(folder: &Path) -> Result<File, OpenError> {
-    let failed = |source| OpenError::Folder { folder: folder.to_owned(), action: "locking it", source };
-    let mut lock = OpenOptions::new()
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .open(folder.join(LOCK_FILE))
-        .map_err(failed)?;
-    match lock.try_lock() {
-        Ok(()) => {}
-        Err(fs::TryLockError::WouldBlock) => {
-            let mut number = String::new();
-            let owner = match lock.read_to_string(&mut number) {
-                Ok(_) if !number.trim().is_empty() => format!("process {}", number.trim()),
-                _ => "another process".to_owned(),
-            };
-            return Err(OpenError::Locked { folder: folder.to_owned(), owner });
-        }
-        Err(fs::TryLockError::Error(error)) => return Err(failed(error)),
-    }
-    // The process id is written only so that a second server can name the owner in its error message. The lock itself
-    // is held by the kernel. Ignore errors, because a full disk must not keep the server from serving reads.
-    let _ = lock.set_len(0).and_then(|()| lock.rewind()).and_then(|()| writeln!(lock, "{}", std::process::id()));
-    Ok(lock)
 }

@@ -1,7 +1,7 @@
 //! Runs disk operations in the background: in an io_uring, or on helper threads.
 
 use std::io;
-use std::os::fd::{AsFd, BorrowedFd};
+use std::os::fd::{AsFd, BorrowedFd, RawFd};
 use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -38,11 +38,32 @@ pub(super) enum Queue {
 
 impl Queue {
     /// `bell` wakes the thread that owns the queue.
-    pub(super) fn new(backend: Backend, bell: &Arc<Bell>) -> io::Result<Self> {
+    ///
+    /// The files in `locks` stay open, and so locked, until the last operation has ended, even if the process is killed.
+    /// A ring keeps its registered files for that long. A thread in a system call keeps all files of its process.
+    pub(super) fn new(backend: Backend, bell: &Arc<Bell>, locks: &[RawFd]) -> io::Result<Self> {
         Ok(match backend {
-            Backend::Uring => Self::Uring(Box::new(IoUring::new(ENTRIES)?)),
+            Backend::Uring => {
+                let ring = IoUring::new(ENTRIES)?;
+                ring.submitter().register_files(locks)?;
+                Self::Uring(Box::new(ring))
+            }
             Backend::Epoll => Self::Threads(Threads::start(bell)?),
         })
+    }
+
+    /// Replaces the locks of [`Queue::new`] with as many others.
+    pub(super) fn replace_locks(&self, locks: &[RawFd]) -> io::Result<()> {
+        let Self::Uring(ring) = self else { return Ok(()) };
+        // One at a time, because the kernel reports no error after the first file of a call.
+        (0..).zip(locks).try_for_each(|(index, &lock)| ring.submitter().register_files_update(index, &[lock]).map(drop))
+    }
+
+    /// Closes the locks of an idle queue now. The kernel frees a ring only later, and an unmount would fail until then.
+    pub(super) fn release_locks(&self) {
+        if let Self::Uring(ring) = self {
+            let _ = ring.submitter().unregister_files();
+        }
     }
 
     /// Starts an operation. At most [`UNDER_WAY_MAX`] may be in flight.

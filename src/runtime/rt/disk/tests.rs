@@ -226,6 +226,19 @@ fn a_folder_has_one_owner_and_the_error_names_it() {
 }
 
 #[test]
+fn a_directory_stays_locked_without_its_lock_file() {
+    let folder = folder();
+    let is_locked = || File::open(folder.path()).expect("opens").try_lock().is_err();
+    let mut ring = open(folder.path());
+    fs::remove_file(folder.path().join(LOCK_FILE)).expect("removed");
+    assert!(is_locked() && !FolderLock::is_held(folder.path()));
+    ring.reclaim_directory().expect("reclaimed");
+    assert!(is_locked() && FolderLock::is_held(folder.path()));
+    drop(ring);
+    assert!(!is_locked());
+}
+
+#[test]
 fn a_folder_that_cannot_be_made_is_an_error() {
     let folder = folder();
     fs::write(folder.path().join("file"), "").expect("written");

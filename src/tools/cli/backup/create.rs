@@ -1,6 +1,5 @@
 //! `zoo-server backup create`: runs the archiver until the store has everything that was committed at the start.
 
-use std::fs::{File, TryLockError};
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -14,7 +13,7 @@ use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::srvr::Srvr;
 use zoo_runtime::client::four_letter_command;
 use zoo_runtime::datadir::archived;
-use zoo_runtime::rt::disk::LOCK_FILE;
+use zoo_runtime::rt::disk::FolderLock;
 use zoo_runtime::rt::read_only::ReadOnlyFolder;
 use zoo_runtime::rt::{clock, process};
 use zoo_runtime::server::options::Options;
@@ -135,8 +134,7 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
 
 /// The port alone would not show whose files these are.
 fn is_running(options: &Options) -> bool {
-    let lock = File::open(options.log_folder.join(LOCK_FILE));
-    lock.is_ok_and(|lock| matches!(lock.try_lock_shared(), Err(TryLockError::WouldBlock)))
+    FolderLock::is_held(&options.log_folder)
 }
 
 /// The last zxid that the server has shown to clients. `None` if it is stopped, or does not serve.
