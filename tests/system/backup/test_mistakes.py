@@ -62,6 +62,33 @@ def test_a_server_that_was_restored_from_elsewhere_writes_nothing(start_server, 
     assert objects(tmp_path / "own") == before and "stopping before the archive is complete" in other.log()
 
 
+@pytest.mark.system
+def test_a_clone_cannot_prune_the_archive_of_its_original(start_server, new_server, tmp_path):
+    def archive_snapshots(count):
+        seen = clone.log_length()
+        wait_for("the clone archives", lambda: write(clone) and clone.log(seen).count("archived a snapshot") >= count, every=0.1)
+
+    original, clone = start_server(archiving(tmp_path)), new_server(archiving(tmp_path, keep="1s"))
+    wait_archived(original, write(original, 3))
+    original.stop()
+    shutil.copytree(original.data_folder, clone.data_folder)
+    before = objects(tmp_path)
+    original.start()
+    clone.start()
+    # Each takes half of the clone's period, so the original's snapshot is long due.
+    archive_snapshots(6)
+    assert objects(tmp_path).items() >= before.items()
+    assert [timeline["retention"] for timeline in timelines(tmp_path)] == ["14d"]
+    assert clone.log().count("the archive has a longer retention") == 1
+
+    original.stop()
+    assert "would go from 14d to 1s" in backup("prune", tmp_path, "--keep", "1s", "--dry-run")
+    assert "retention: 14d" in backup("list", tmp_path)
+    assert "has gone from 14d to 1s" in backup("prune", tmp_path, "--keep", "1s")
+    newest = max(tmp_path.glob("1/snapshot/0*"))
+    wait_for("the shorter period applies", lambda: write(clone) and not newest.exists(), every=0.1)
+
+
 def test_a_clean_stop_of_all_members_archives_every_write(new_ensemble, tmp_path):
     # After the first round, only a stop writes.
     ensemble = new_ensemble(config=archiving(tmp_path, interval="1h"))

@@ -7,11 +7,12 @@
 //! N/snapshot/ZXID              the manifest of a snapshot; it is written after its parts
 //! N/part/ZXID.UPLOAD.NUMBER    whole frames of a snapshot file, as it lies on the writer's disk
 //! N/spare/start, N/spare/ZXID  copies of the first link and of the manifests
+//! N/keep/PERIOD                empty: a server's `zoo.backup.keep`, in decimal milliseconds or `forever`
 //! ```
 //!
 //! Readers do without the marker, and take a spare if its original is lost. So only objects with data are needed.
 //!
-//! Every object but the first is a header and a body. The body is in snappy's raw format, or empty.
+//! Every object but the first and the last is a header and a body. The body is in snappy's raw format, or empty.
 //!
 //! ```text
 //! offset size

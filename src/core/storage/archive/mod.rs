@@ -14,6 +14,7 @@
 //! | `times` | the transaction that a time stands for, although clocks step |
 //! | `source` | reading the server's own files |
 //! | `attach` | the rule that says which timeline a server's history continues |
+//! | `keep` | the retention periods that the servers have recorded |
 //! | `archiver`, `upload`, `retention` | the state machine that writes and audits, and its two background jobs |
 
 mod archiver;
@@ -22,6 +23,7 @@ mod chain;
 mod compressor;
 mod error;
 mod format;
+mod keep;
 mod load;
 mod retention;
 mod snapshot;
@@ -38,6 +40,7 @@ pub use archiver::{Archiver, Mode, Options, Status, spot_check};
 pub use attach::{Mark, Memory, own_timelines};
 pub use error::ArchiveError;
 pub use format::Stamp;
+pub use keep::Period;
 pub use load::{Loaded, Target, load};
 pub use retention::{Keep, Retention};
 pub use source::{Committed, Source, end_of_files};

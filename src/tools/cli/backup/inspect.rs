@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
-use zoo_core::storage::archive::{self, ArchiveError, Span, Stamp, Store, Timeline, Verified};
+use zoo_core::storage::archive::{self, ArchiveError, Period, Span, Stamp, Store, Timeline, Verified};
 use zoo_core::tree;
 use zoo_runtime::rt::process;
 
@@ -44,11 +44,11 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
     let (mut problems, mut incomplete) = (Vec::new(), Vec::new());
     for number in numbers {
         match read(&*store, number) {
-            Ok((timeline, spans)) => {
+            Ok((timeline, spans, period)) => {
                 print_text(&if args.json {
-                    format!("{}\n", to_json(&timeline, &spans))
+                    format!("{}\n", to_json(&timeline, &spans, period))
                 } else {
-                    text(&timeline, &spans)
+                    text(&timeline, &spans, period)
                 });
                 problems.extend(archive::spot_check(&*store, &timeline).unwrap_or_else(|error| vec![error]));
                 if spans.len() > 1 || spans.iter().any(|span| span.from.is_none()) {
@@ -68,16 +68,18 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
     Ok(if problems.is_empty() && incomplete.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 
-fn read(store: &dyn Store, number: u32) -> Result<(Timeline, Vec<Span>), ArchiveError> {
+fn read(store: &dyn Store, number: u32) -> Result<(Timeline, Vec<Span>, Option<Period>), ArchiveError> {
     let timeline = Timeline::read(store, number)?;
-    let spans = timeline.spans(store)?;
-    Ok((timeline, spans))
+    let (spans, period) = (timeline.spans(store)?, timeline.period(store)?);
+    Ok((timeline, spans, period))
 }
 
-fn text(timeline: &Timeline, spans: &[Span]) -> String {
+fn text(timeline: &Timeline, spans: &[Span], period: Option<Period>) -> String {
     let (snapshots, log) = (timeline.snapshots(), mebibytes(timeline.log_len(Zxid::ZERO)));
     let newest = snapshots.last().map(|zxid| format!(", the newest at {zxid}")).unwrap_or_default();
-    let mut text = format!("timeline {}: {log} of log; snapshots: {}{newest}\n", timeline.number(), snapshots.len());
+    let keep = period.map(|period| format!("; retention: {period}")).unwrap_or_default();
+    let mut text =
+        format!("timeline {}: {log} of log; snapshots: {}{newest}{keep}\n", timeline.number(), snapshots.len());
     for (index, Span { from, to }) in spans.iter().enumerate() {
         if index > 0 {
             text.push_str("  gap: the transactions between these lines were not archived\n");
@@ -90,7 +92,7 @@ fn text(timeline: &Timeline, spans: &[Span]) -> String {
     text
 }
 
-fn to_json(timeline: &Timeline, spans: &[Span]) -> Value {
+fn to_json(timeline: &Timeline, spans: &[Span], period: Option<Period>) -> Value {
     let stamp = |stamp: Stamp| json!({"zxid": stamp.zxid.to_string(), "time": utc(stamp.time)});
     let spans: Vec<_> = spans.iter().map(|span| json!({"from": span.from.map(stamp), "to": stamp(span.to)})).collect();
     json!({
@@ -98,6 +100,7 @@ fn to_json(timeline: &Timeline, spans: &[Span]) -> Value {
         "log_bytes": timeline.log_len(Zxid::ZERO),
         "snapshots": timeline.snapshots().iter().map(Zxid::to_string).collect::<Vec<_>>(),
         "spans": spans,
+        "retention": period.map(|period| period.to_string()),
     })
 }
 

@@ -1,9 +1,9 @@
-//! `zoo-server backup prune`: removes the old part of a timeline, or a whole one. It needs no space in the store.
+//! `zoo-server backup prune`: removes the old part of a timeline, or a whole one. That needs no space in the store.
 
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use zoo_core::storage::archive::{self, ArchiveError, Keep, Retention, Store, Target, Timeline};
+use zoo_core::storage::archive::{self, ArchiveError, Keep, Period, Retention, Store, Target, Timeline};
 use zoo_core::time::WallTime;
 use zoo_runtime::rt::clock;
 
@@ -29,6 +29,7 @@ pub(in crate::cli) struct PruneArgs {
     store: Location,
 
     /// Keep the states of this last period, such as 14d or 12h. A wrong clock does not shorten it, so more may stay.
+    /// Also shortens the retention that the servers have recorded in the archive.
     #[arg(long, value_name = "DURATION", value_parser = parse_duration, group = "extent")]
     keep: Option<Duration>,
 
@@ -96,11 +97,29 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     } else if count == 0 {
         print_text("Only what precedes a snapshot can go. `zoo-server backup create` adds one.\n");
     }
+    if args.keep.is_some() {
+        shorten_period(store, &timeline, Period::of(args.keep), args.dry_run)?;
+    }
     if args.timeline.is_none() {
         for other in others {
-            print_text(&format!("timeline {other} is unchanged; `--timeline {other} --all` removes it\n"));
+            print_text(&format!(
+                "timeline {other} is unchanged, and other servers may be using it; `--timeline {other}` selects it\n"
+            ));
         }
     }
+    Ok(())
+}
+
+/// Comes after the removal, because it writes an object.
+fn shorten_period(store: &dyn Store, timeline: &Timeline, period: Period, is_dry: bool) -> Result<(), ArchiveError> {
+    let Some(recorded) = timeline.period(store)?.filter(|recorded| *recorded > period) else { return Ok(()) };
+    if !is_dry {
+        timeline.shorten_period(store, period)?;
+    }
+    let verb = if is_dry { "would go" } else { "has gone" };
+    print_text(&format!(
+        "The recorded retention {verb} from {recorded} to {period}. A server with a longer zoo.backup.keep raises it again.\n"
+    ));
     Ok(())
 }
 

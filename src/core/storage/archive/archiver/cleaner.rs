@@ -5,8 +5,10 @@ use std::time::Duration;
 use super::round::Attachment;
 use super::{Archiver, Mode, Now};
 use crate::storage::archive::error::ArchiveError;
+use crate::storage::archive::keep::Period;
 use crate::storage::archive::retention::Retention;
 use crate::storage::archive::store::Store;
+use crate::storage::archive::timeline::Timeline;
 use crate::time::Instant;
 
 #[derive(Default)]
@@ -25,6 +27,8 @@ pub(super) struct Cleaner {
     next: Instant,
     /// The failure of the last run.
     error: Option<ArchiveError>,
+    /// The longer period of the archive that the log has named last.
+    reported: Option<Period>,
 }
 
 impl Cleaner {
@@ -77,6 +81,43 @@ impl Archiver {
         }
     }
 
+    /// Records this server's period, once for each listing of the archive. A server that is not in charge does so too,
+    /// because the one in charge may be its copy.
+    pub(super) fn record_period(&self, store: &dyn Store, attachment: &mut Attachment) -> Result<(), ArchiveError> {
+        let Mode::Continuous { keep } = self.options.mode else { return Ok(()) };
+        if !attachment.has_period && !attachment.timeline.periods(store)?.contains(&Period::of(keep)) {
+            attachment.timeline.record_period(store, Period::of(keep))?;
+        }
+        attachment.has_period = true;
+        Ok(())
+    }
+
+    /// The longer of this server's period and the timeline's. `None` keeps everything.
+    fn applicable_keep(
+        &mut self,
+        store: &dyn Store,
+        timeline: &Timeline,
+        keep: Duration,
+    ) -> Result<Option<Duration>, ArchiveError> {
+        let own = Period::of(Some(keep));
+        let longer = timeline.period(store)?.filter(|recorded| *recorded > own);
+        if std::mem::replace(&mut self.cleaner.reported, longer) != longer
+            && let Some(recorded) = longer
+        {
+            tracing::warn!(
+                target: "backup",
+                timeline = timeline.number, %recorded, configured = %own,
+                "the archive has a longer retention than zoo.backup.keep, so that one applies. If this server is a copy \
+                 of another, give it its own store. To shorten the retention, run `zoo-server backup prune STORE --keep \
+                 DURATION --timeline NUMBER`"
+            );
+        }
+        Ok(match longer.unwrap_or(own) {
+            Period::Millis(millis) => Some(Duration::from_millis(millis)),
+            Period::Forever => None,
+        })
+    }
+
     fn plan_removal(
         &mut self,
         store: &dyn Store,
@@ -84,6 +125,7 @@ impl Archiver {
         keep: Duration,
         now: Now,
     ) -> Result<State, ArchiveError> {
+        let Some(keep) = self.applicable_keep(store, &attachment.timeline, keep)? else { return Ok(State::Idle) };
         attachment.read_snapshots(store, &self.audit)?;
         let proven_age = |zxid| self.sightings.age(zxid, now.instant);
         let retention = Retention::for_server(store, &attachment.timeline, keep, now.wall, proven_age)?;

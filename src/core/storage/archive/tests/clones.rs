@@ -2,9 +2,12 @@
 
 use super::*;
 
-/// An archived server, and a copy that keeps little. A member's copy has an epoch id of its own.
-fn original_and_copy(store: &MemoryStore, is_alone: bool) -> [Server; 2] {
+const DAY: Duration = Duration::from_hours(24);
+
+/// An archived server with this `keep`, and a copy that keeps little. A member's copy has an epoch id of its own.
+fn original_and_copy(store: &MemoryStore, is_alone: bool, keep: Option<Duration>) -> [Server; 2] {
     let mut original = if is_alone { Server::standalone(1) } else { Server::member(1) };
+    original.restart(Mode::Continuous { keep }, is_alone);
     original.write(10);
     original.round(store);
     let mut copy = Server::over(SimDisk::with_files(original.disk.files()), 1, original.now().0 + 7);
@@ -29,7 +32,7 @@ fn work(server: &mut Server, store: &MemoryStore, writes: usize) {
 fn a_busier_copy_leaves_the_original_its_timeline() {
     for (is_alone, can_compare) in [(true, true), (true, false), (false, true), (false, false)] {
         let store = MemoryStore::default();
-        let [mut original, mut copy] = original_and_copy(&store, is_alone);
+        let [mut original, mut copy] = original_and_copy(&store, is_alone, None);
         original.write(1);
         original.round(&store);
         let before = names(&store, "1/");
@@ -47,10 +50,10 @@ fn a_busier_copy_leaves_the_original_its_timeline() {
 }
 
 #[test]
-fn an_idle_original_notices_that_its_copy_has_removed_its_state() {
+fn an_original_that_is_idle_for_its_whole_period_notices_that_its_state_is_gone() {
     for is_alone in [true, false] {
         let store = MemoryStore::default();
-        let [mut original, mut copy] = original_and_copy(&store, is_alone);
+        let [mut original, mut copy] = original_and_copy(&store, is_alone, Some(INTERVAL));
         work(&mut copy, &store, 5);
         (0..5).for_each(|_| _ = original.try_round(&store));
         assert_eq!(restore(&store, None, Target::Zxid(original.last())).is_ok(), is_alone);
@@ -73,5 +76,37 @@ fn a_gap_needs_an_epoch_id_or_a_mark() {
         server.round(&store);
         assert_eq!((server.archiver.status().timeline.unwrap(), server.archiver.status().gaps), expected);
         server.assert_restores_newest(&store);
+    }
+}
+
+#[test]
+fn a_copy_removes_nothing_that_its_idle_original_would_keep() {
+    for (is_alone, keep) in [(true, None), (false, None), (true, Some(DAY)), (false, Some(DAY))] {
+        let store = MemoryStore::default();
+        let [original, mut copy] = original_and_copy(&store, is_alone, keep);
+        work(&mut copy, &store, 5);
+        assert_eq!(timelines(&store), Ok(vec![1]), "the copy continues the original's timeline");
+        original.states.keys().for_each(|&zxid| _ = original.assert_restores(&store, None, Target::Zxid(zxid), zxid));
+    }
+}
+
+#[test]
+fn an_original_that_is_not_in_charge_can_raise_the_period() {
+    let store = MemoryStore::default();
+    let [mut original, mut copy] = original_and_copy(&store, true, Some(DAY));
+    work(&mut copy, &store, 1);
+    original.restart(FOREVER, true);
+    original.round(&store);
+    assert_eq!(Timeline::read(&store, 1).unwrap().period(&store), Ok(Some(Period::Forever)));
+}
+
+#[test]
+fn an_operator_shortens_the_period_only_as_far_as_asked() {
+    let store = MemoryStore::default();
+    let [original, mut copy] = original_and_copy(&store, true, None);
+    for (keep, is_kept) in [(DAY, true), (INTERVAL, false)] {
+        Timeline::read(&store, 1).unwrap().shorten_period(&store, Period::of(Some(keep))).unwrap();
+        work(&mut copy, &store, 5);
+        assert_eq!(restore(&store, None, Target::Zxid(original.last())).is_ok(), is_kept);
     }
 }
