@@ -1,14 +1,14 @@
-//! Compares the versioned map with a plain `HashMap<String, Box<_>>`. The benchmark gets, sets, creates and deletes a
-//! random znode, in maps of 10,000 and of 1,000,000 znodes. Each write to the versioned map ends a version, and the
-//! last four versions stay alive. This is the worst case, because batched writes cost less.
+//! Compares the tree with a plain `HashMap<String, Box<_>>`. The benchmark gets, sets, creates and deletes a random znode,
+//! among 10,000 and among 1,000,000. Each write to the tree ends a version, and the last four versions stay alive. This is
+//! the worst case, because batched writes cost less. Only the tree also updates the parent and the digest.
 //!
-//! A get should take at most 1.5 times as long as in the `HashMap`. A write should take at most 1.5 us. A znode should
-//! need at most 300 bytes besides its path and data.
+//! A get should take at most 1.5 times as long as in the `HashMap`. A znode should need at most 300 bytes besides its path
+//! and data.
 //!
 //! The benchmark also measures a walk over one whole version of a tree. Like a snapshot, the walk goes through
 //! [`ImageSource`] and produces the snapshot's records.
 //!
-//! First prints a table of medians. The two maps take turns, so that noise affects both alike. Then runs the same
+//! First prints a table of medians. The two take turns, so that noise affects both alike. Then runs the same
 //! measurements with criterion. Times are the thread's CPU time. `cargo bench --profile dist --bench tree -- table`
 //! prints only the table; other arguments go to criterion.
 
@@ -23,12 +23,18 @@ use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
 use mimalloc::MiMalloc;
+use zoo_core::ids::SessionId;
 use zoo_core::random::Random;
 use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::snapshot::{SNAPSHOT_SLICE_LEN, SnapshotSource};
-use zoo_core::tree::map::{Entry, Heap, Map, Pin, hash_str};
+use zoo_core::tree::{Change, Options, Tree, Version};
+use zoo_core::wire::acl::AclList;
+use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::op::OpCode;
+use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
 
 const SIZES: [usize; 2] = [10_000, 1_000_000];
+const PARENTS: usize = 1000;
 const DATA_LEN: usize = 100;
 const VERSIONS_ALIVE: usize = 4;
 /// The number of keys created and deleted in one measurement.
@@ -62,9 +68,8 @@ unsafe impl GlobalAlloc for Counting {
 static COUNTING: Counting = Counting;
 
 /// A stand-in for a real znode: its path, data and stat, and space for the handle to its children's names.
-#[derive(Clone)]
 struct Znode {
-    path: Arc<str>,
+    _path: Arc<str>,
     data: Arc<[u8]>,
     stat: [u64; 10],
     _children: [u64; 2],
@@ -72,23 +77,7 @@ struct Znode {
 
 impl Znode {
     fn new(path: &str) -> Self {
-        Self { path: path.into(), data: [7; DATA_LEN].as_slice().into(), stat: [1; 10], _children: [0; 2] }
-    }
-}
-
-impl Entry for Znode {
-    type Key = str;
-
-    fn key(&self) -> &str {
-        &self.path
-    }
-
-    fn hash(key: &str, seed: u64) -> u64 {
-        hash_str(seed, key)
-    }
-
-    fn matches(&self, key: &str) -> bool {
-        *self.path == *key
+        Self { _path: path.into(), data: [7; DATA_LEN].as_slice().into(), stat: [1; 10], _children: [0; 2] }
     }
 }
 
@@ -97,7 +86,7 @@ trait Store {
 
     fn new() -> Self;
     fn get(&self, path: &str) -> u64;
-    fn set(&mut self, path: &str, zxid: u64);
+    fn set(&mut self, path: &str, version: i32);
     fn create(&mut self, path: &str);
     fn delete(&mut self, path: &str);
 }
@@ -116,10 +105,10 @@ impl Store for Plain {
         znode.stat[0] + znode.data.len() as u64
     }
 
-    fn set(&mut self, path: &str, zxid: u64) {
+    fn set(&mut self, path: &str, version: i32) {
         let znode = self.0.get_mut(path).expect("the path exists");
         znode.data = [9; DATA_LEN].as_slice().into();
-        znode.stat[1] = zxid;
+        znode.stat[1] = version as u64;
     }
 
     fn create(&mut self, path: &str) {
@@ -132,18 +121,21 @@ impl Store for Plain {
 }
 
 struct Versioned {
-    map: Map<Znode>,
-    heap: Heap,
-    alive: VecDeque<Pin>,
+    tree: Tree,
+    alive: VecDeque<Version>,
+    changes: Vec<Change>,
 }
 
 impl Versioned {
-    fn end_version(&mut self) {
+    fn write(&mut self, op: OpCode, txn: &Txn<'_>) {
+        let zxid = self.tree.view().zxid().next();
+        let header = TxnHeader { session: SessionId::NONE, cxid: 0, zxid, time: parts::WALL, op };
+        assert_eq!(self.tree.apply(&header, txn, &mut self.changes).err, ErrorCode::OK);
+        self.changes.clear();
         if self.alive.len() == VERSIONS_ALIVE {
             self.alive.pop_front();
         }
-        self.alive.push_back(self.heap.freeze());
-        self.heap.reclaim();
+        self.alive.push_back(self.tree.create_version());
     }
 }
 
@@ -151,40 +143,38 @@ impl Store for Versioned {
     const NAME: &'static str = "versioned";
 
     fn new() -> Self {
-        Self { map: Map::new(), heap: Heap::new(0x5eed), alive: VecDeque::new() }
+        let mut this = Self { tree: Tree::new(Options::default()), alive: VecDeque::new(), changes: Vec::new() };
+        this.create("/services");
+        (0..PARENTS).for_each(|n| this.create(&parent(n)));
+        this
     }
 
     fn get(&self, path: &str) -> u64 {
-        let znode = self.map.get(self.heap.seed(), path).expect("the path exists");
-        znode.stat[0] + znode.data.len() as u64
+        let znode = self.tree.view().znode(path).expect("the path exists");
+        znode.persisted().czxid.0.cast_unsigned() + znode.data().map_or(0, <[u8]>::len) as u64
     }
 
-    fn set(&mut self, path: &str, zxid: u64) {
-        let znode = self.map.get_mut(&mut self.heap, path).expect("the path exists");
-        znode.data = [9; DATA_LEN].as_slice().into();
-        znode.stat[1] = zxid;
-        self.end_version();
+    fn set(&mut self, path: &str, version: i32) {
+        self.write(OpCode::SET_DATA, &Txn::SetData { path: path.into(), data: Some(&[9; DATA_LEN]), version });
     }
 
     fn create(&mut self, path: &str) {
-        assert!(!self.map.insert(&mut self.heap, Znode::new(path)));
-        self.end_version();
+        let (data, kind) = (Some(&[7; DATA_LEN][..]), CreateKind::Persistent);
+        let txn = CreateTxn { path: path.into(), data, acl: AclList::OPEN, kind, parent_cversion: -1 };
+        self.write(OpCode::CREATE, &Txn::Create(txn));
     }
 
     fn delete(&mut self, path: &str) {
-        assert!(self.map.remove(&mut self.heap, path));
-        self.end_version();
+        self.write(OpCode::DELETE, &Txn::Delete { path: path.into() });
     }
 }
 
-impl Drop for Versioned {
-    fn drop(&mut self) {
-        self.map.clear(&mut self.heap);
-    }
+fn parent(n: usize) -> String {
+    format!("/services/app-{:03}", n % PARENTS)
 }
 
 fn path(n: usize) -> String {
-    format!("/services/app-{:03}/node-{n:010}", n % 1000)
+    format!("{}/node-{n:010}", parent(n))
 }
 
 /// Returns the paths for `range` in random order. They are allocated in that same order, so reading them in sequence
@@ -221,8 +211,8 @@ impl<S: Store> Bench<S> {
     fn new(n: usize) -> Self {
         let keys = shuffled(0..n, 1);
         let fresh = shuffled(n..n + FRESH, 2);
-        let before = ALLOCATED.load(Ordering::Relaxed);
         let mut store = S::new();
+        let before = ALLOCATED.load(Ordering::Relaxed);
         for key in &keys {
             store.create(key);
         }

@@ -5,7 +5,7 @@
 //! Any thread can read that version for any length of time while the writer continues. A [`View`] gives read access to
 //! the writer's tree or to a version.
 //!
-//! All znodes are in one persistent map from path to znode ([`map`]). A version holds only pointers to the roots of a
+//! All znodes are in one persistent map from path to znode (`map`). A version holds only pointers to the roots of a
 //! few data structures. It is therefore cheap to create, and shares all unchanged nodes with other versions.
 //!
 //! | module | purpose |
@@ -27,6 +27,18 @@
 //! - The stored znode count and data size of each subtree equal the sums over its znodes.
 //! - Another index lists exactly the [nearly full](SEQUENCE_HIGH) znodes.
 //! - Every ACL that a znode refers to is in the table.
+//!
+//! The compiler does not check the rules of the map, so no other module may reach it:
+//!
+//! ```compile_fail,E0603
+//! use zoo_core::tree::map;
+//! ```
+//!
+//! For the same reason, a znode cannot be cloned. The clone would outlive the version that keeps its children alive:
+//!
+//! ```compile_fail,E0277
+//! let clone = <zoo_core::tree::Znode as Clone>::clone;
+//! ```
 
 mod acl_index;
 mod acl_table;
@@ -35,7 +47,7 @@ pub mod digest;
 pub mod ephemeral_type;
 mod ip_range;
 mod load;
-pub mod map;
+mod map;
 mod prefetch;
 pub mod quota;
 mod session_close;
@@ -53,7 +65,7 @@ pub use acl_table::{AclEntry, AclId};
 pub use defragment::Defragmentation;
 pub use ip_range::IpRange;
 pub use load::{Both, LoadError, Loader, Part};
-pub use map::{AHEAD_MAX, Cursor, SharedBytes, SharedStr};
+pub use map::{AHEAD_MAX, Cursor, HeapStats, SharedBytes, SharedStr};
 pub use prefetch::guess_path;
 pub use stat::StatPersisted;
 pub use subtrees::LARGE;

@@ -12,7 +12,9 @@ use memchr::memrchr;
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
-use super::map::{AHEAD_MAX, Cursor, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
+use super::map::{
+    AHEAD_MAX, CopyOnWrite, Cursor, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str,
+};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
 use crate::wire::stat::Stat;
@@ -395,10 +397,8 @@ impl Deref for Children {
     }
 }
 
-impl Clone for Znode {
-    /// Only the map that stores this znode may call `clone`, because the clone shares its set of children with the
-    /// original. The map can do so safely: it replaces the original with the clone in the current version.
-    fn clone(&self) -> Self {
+impl CopyOnWrite for Znode {
+    fn copy_on_write(&self) -> Self {
         Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
     }
 }
@@ -485,10 +485,8 @@ pub(super) struct Owner {
     pub(super) paths: Map<Listed>,
 }
 
-impl Clone for Owner {
-    /// The clone shares `paths` with the original. Sharing is safe only if the clone replaces the original in the
-    /// current version of the tree. Therefore only the map that stores the `Owner` entries may call this method.
-    fn clone(&self) -> Self {
+impl CopyOnWrite for Owner {
+    fn copy_on_write(&self) -> Self {
         Self { session: self.session, paths: self.paths.share() }
     }
 }
@@ -566,7 +564,7 @@ mod tests {
         znode.set_data(Some(b"two"));
         assert_eq!(znode.data.as_ref().map(|data| data.as_ptr()), place);
         assert_ne!(znode.digest(), digest);
-        let older = znode.clone();
+        let older = znode.copy_on_write();
         znode.set_data(Some(b"six"));
         assert_eq!((older.data(), znode.data()), (Some(&b"two"[..]), Some(&b"six"[..])));
         znode.set_data(None);

@@ -16,7 +16,7 @@ impl<E: Entry> Map<E> {
     /// Prefetches the nodes that a lookup or an edit will read for the keys with these hashes ([`Entry::hash`]). Also
     /// prefetches the data that the entries point to ([`Entry::prefetch`]). Only the first [`AHEAD_MAX`] hashes are used.
     /// The call has no effect other than making the later lookups faster.
-    pub fn prefetch(&self, hashes: &[u64]) {
+    pub(crate) fn prefetch(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
         let mut slots = [self.root; AHEAD_MAX];
         let (mut shift, mut is_through) = (0, false);

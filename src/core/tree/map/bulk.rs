@@ -15,7 +15,7 @@ use super::node::{Node, Slot, rank};
 use super::{Entry, Heap, Map};
 
 /// Entries collected for building one or more maps.
-pub struct Leaves<E: Entry> {
+pub(crate) struct Leaves<E: Entry> {
     heap: Heap,
     /// The leaves collected so far. The `u64` is the rank of the leaf's hash: sorting by rank puts the leaves in trie
     /// order. The `Slot` points to the leaf.
@@ -32,32 +32,32 @@ impl<E: Entry> Leaves<E> {
     /// Creates an empty collection of leaves, from which maps can be built. [`Leaves::finish`] later moves those maps
     /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap
     /// (`Heap::freeze`) until all the maps have moved there.
-    pub fn new(heap_seed: u64) -> Self {
+    pub(crate) fn new(heap_seed: u64) -> Self {
         Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
     }
 
     /// The seed that was passed to `new`.
-    pub fn heap_seed(&self) -> u64 {
+    pub(crate) fn heap_seed(&self) -> u64 {
         self.heap.seed()
     }
 
     /// The number of entries added.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.leaves.len()
     }
 
     /// Whether no entry has been added.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.leaves.is_empty()
     }
 
     /// Reserves capacity for this many more entries.
-    pub fn reserve(&mut self, entries: usize) {
+    pub(crate) fn reserve(&mut self, entries: usize) {
         self.leaves.reserve(entries);
     }
 
     /// Appends an entry.
-    pub fn push(&mut self, entry: E) {
+    pub(crate) fn push(&mut self, entry: E) {
         let hash = E::hash(entry.key(), self.heap.seed());
         let leaf = self.heap.new_leaf(entry, hash);
         self.leaves.push((rank(hash), leaf));
@@ -67,7 +67,7 @@ impl<E: Entry> Leaves<E> {
     ///
     /// # Panics
     /// If the seeds differ.
-    pub fn append(&mut self, mut other: Self) {
+    pub(crate) fn append(&mut self, mut other: Self) {
         self.heap.absorb(std::mem::replace(&mut other.heap, Heap::new(self.heap.seed())));
         self.leaves.append(&mut other.leaves);
     }
@@ -79,7 +79,7 @@ impl<E: Entry> Leaves<E> {
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
-    pub fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
+    pub(crate) fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
         self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
         for equal in self.leaves.chunk_by(|(one, _), (other, _)| one == other) {
             for (index, &(_, slot)) in equal.iter().enumerate().skip(1) {
@@ -88,7 +88,7 @@ impl<E: Entry> Leaves<E> {
                 // SAFETY: `self` also owns the earlier leaves and keeps them alive.
                 let mut before = equal[..index].iter().map(|(_, slot)| unsafe { &slot.as_leaf::<E>().as_ref().entry });
                 if before.any(|other| other.matches(entry.key())) {
-                    return Err(Box::new(entry.clone()));
+                    return Err(Box::new(entry.copy_on_write()));
                 }
             }
         }
@@ -102,7 +102,7 @@ impl<E: Entry> Leaves<E> {
     ///
     /// Call [`Leaves::finish`] before using the map. That call moves the map's nodes to the heap that is used for later
     /// edits.
-    pub fn take_map(&mut self) -> Map<E> {
+    pub(crate) fn take_map(&mut self) -> Map<E> {
         self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
         let map = Map { root: self.heap.build(&self.leaves, 0), len: self.leaves.len(), entries: PhantomData };
         self.leaves.clear();
@@ -114,7 +114,7 @@ impl<E: Entry> Leaves<E> {
     ///
     /// # Panics
     /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
-    pub fn finish(mut self, heap: &mut Heap) {
+    pub(crate) fn finish(mut self, heap: &mut Heap) {
         self.drop_leaves();
         heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));
     }

@@ -22,7 +22,7 @@ const PI: [u64; 4] = [0x243f_6a88_85a3_08d3, 0x1319_8a2e_0370_7345, 0xa409_3822_
 /// The result depends only on the arguments. A run that is repeated with the same seed therefore iterates over its maps
 /// in the same order.
 #[inline]
-pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
+pub(crate) fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
     // Equivalent to `PrefixHasher` but takes fewer instructions, which matters because every request hashes its path.
     let mask = fold(seed ^ PI[1], PI[0]);
     let mut state = fold(seed ^ PI[3], PI[2]);
@@ -37,7 +37,7 @@ pub fn hash_bytes(seed: u64, bytes: &[u8]) -> u64 {
 
 /// Computes [`hash_bytes`] of several prefixes of the same bytes, in time proportional to the longest prefix.
 #[derive(Debug)]
-pub struct PrefixHasher<'a> {
+pub(crate) struct PrefixHasher<'a> {
     rest: &'a [u8],
     /// The number of bytes that are already hashed into `state`. `rest` holds the remaining bytes.
     passed: usize,
@@ -48,13 +48,13 @@ pub struct PrefixHasher<'a> {
 impl<'a> PrefixHasher<'a> {
     /// Creates a hasher for prefixes of `bytes`.
     #[inline]
-    pub fn new(seed: u64, bytes: &'a [u8]) -> Self {
+    pub(crate) fn new(seed: u64, bytes: &'a [u8]) -> Self {
         Self { rest: bytes, passed: 0, mask: fold(seed ^ PI[1], PI[0]), state: fold(seed ^ PI[3], PI[2]) }
     }
 
     /// The hash of the first `end` bytes. `end` must not decrease between calls.
     #[inline]
-    pub fn hash_to(&mut self, end: usize) -> u64 {
+    pub(crate) fn hash_to(&mut self, end: usize) -> u64 {
         while end - self.passed > 16 {
             let (head, tail) = self.rest.split_at(16);
             self.state = fold(word(&head[..8]) ^ self.state, word(&head[8..]) ^ self.mask);
@@ -85,7 +85,7 @@ fn finish(mut state: u64, mask: u64, rest: &[u8], length: usize) -> u64 {
 
 /// [`hash_bytes`] of a string.
 #[inline]
-pub fn hash_str(seed: u64, key: &str) -> u64 {
+pub(crate) fn hash_str(seed: u64, key: &str) -> u64 {
     hash_bytes(seed, key.as_bytes())
 }
 

@@ -60,17 +60,17 @@ const FIRST_VERSION: u64 = 1;
 ///
 /// A pin may outlive the [`Heap`].
 #[derive(Clone)]
-pub struct Pin(Arc<Pinned>);
+pub(crate) struct Pin(Arc<Pinned>);
 
 impl Pin {
     /// The version's number. Each call to `Heap::freeze` starts a version with the next number.
-    pub fn version(&self) -> u64 {
+    pub(crate) fn version(&self) -> u64 {
         self.0.version
     }
 
     /// Releases the parts of this version that a reader has already visited (`passed`), so that the writer can free
     /// their replaced nodes early. The caller must not read those parts again; see the module documentation.
-    pub fn give_up(&self, passed: Passed) {
+    pub(crate) fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
         self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
     }
@@ -221,7 +221,7 @@ pub struct HeapStats {
 ///
 /// A `Pin` may outlive the heap, and still keeps the nodes of its version alive. Those nodes are freed when the last
 /// `Pin` is dropped.
-pub struct Heap {
+pub(crate) struct Heap {
     seed: u64,
     current: u64,
     /// Sorted by ascending version number.
@@ -233,7 +233,7 @@ pub struct Heap {
 
 impl Heap {
     /// A heap whose maps hash with `seed`, which clients should not be able to guess.
-    pub fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64) -> Self {
         Self {
             seed,
             current: FIRST_VERSION,
@@ -246,7 +246,7 @@ impl Heap {
 
     /// Calls `clear` when this heap and all its pins are gone. It must own the maps, and clear them with the heap that
     /// it gets. Clearing them now would need memory, to list each node that a reader still sees.
-    pub fn clear_when_unused(&mut self, clear: impl FnOnce(&mut Self) + Send + Sync + 'static) {
+    pub(crate) fn clear_when_unused(&mut self, clear: impl FnOnce(&mut Self) + Send + Sync + 'static) {
         let mut unpinned = Self::new(self.seed);
         (unpinned.current, unpinned.stats) = (self.current, self.stats);
         let is_first = self.graveyard.clear.set(Box::new(move || clear(&mut unpinned))).is_ok();
@@ -254,14 +254,14 @@ impl Heap {
     }
 
     /// The seed to give to [`Map::get`](super::Map::get).
-    pub fn seed(&self) -> u64 {
+    pub(crate) fn seed(&self) -> u64 {
         self.seed
     }
 
     /// Freezes the current version, and returns a pin that keeps it alive. The version's nodes stay unchanged until the
     /// pin and all its clones are dropped. Later edits belong to a new version, and copy a frozen node before they
     /// change it.
-    pub fn freeze(&mut self) -> Pin {
+    pub(crate) fn freeze(&mut self) -> Pin {
         let (given_up, graveyard) = (AtomicU8::new(Part::FIRST.0), Arc::clone(&self.graveyard));
         let pin = Pin(Arc::new(Pinned { version: self.current, given_up, graveyard }));
         let bag = self.spare_bags.pop().unwrap_or_default();
@@ -280,13 +280,13 @@ impl Heap {
     }
 
     /// Frees all nodes that no live version needs.
-    pub fn reclaim(&mut self) {
+    pub(crate) fn reclaim(&mut self) {
         self.reclaim_some(usize::MAX);
     }
 
     /// Frees nodes that no live version needs, examining at most `nodes_max` retired nodes. Returns true if no work
     /// remains. Each call also visits all [versions](Self::versions), so do not call it for each of many.
-    pub fn reclaim_some(&mut self, nodes_max: usize) -> bool {
+    pub(crate) fn reclaim_some(&mut self, nodes_max: usize) -> bool {
         let mut budget = nodes_max;
         let mut older = None;
         // The versions that stay move to the front, in their order.
@@ -323,12 +323,12 @@ impl Heap {
     }
 
     /// The number of frozen versions that are live, or whose nodes are not reclaimed yet.
-    pub fn versions(&self) -> usize {
+    pub(crate) fn versions(&self) -> usize {
         self.versions.len()
     }
 
     /// Whether one of those [versions](Self::versions) is older than the one with this `number`.
-    pub fn has_version_before(&self, number: u64) -> bool {
+    pub(crate) fn has_version_before(&self, number: u64) -> bool {
         self.versions.first().is_some_and(|oldest| oldest.number < number)
     }
 
@@ -342,7 +342,7 @@ impl Heap {
     ///
     /// # Panics
     /// If the target version `to` is not an ancestor of the current version.
-    pub fn rewind(&mut self, to: &Pin) {
+    pub(crate) fn rewind(&mut self, to: &Pin) {
         assert!(Arc::ptr_eq(&to.0.graveyard, &self.graveyard), "rewind to a version of another heap");
         let to = to.version();
         for version in self.versions.iter_mut().rev() {
@@ -386,7 +386,7 @@ impl Heap {
     }
 
     /// The current memory usage.
-    pub fn stats(&self) -> HeapStats {
+    pub(crate) fn stats(&self) -> HeapStats {
         self.stats
     }
 

@@ -29,7 +29,7 @@ struct Frame<'a> {
 }
 
 /// The entries of a map, in no particular order.
-pub struct Iter<'a, E> {
+pub(crate) struct Iter<'a, E> {
     frames: [Frame<'a>; FRAMES_MAX],
     /// The number of entries of `frames` that are in use.
     depth: usize,
@@ -77,7 +77,7 @@ impl<'a, E: Entry> Iter<'a, E> {
     }
 
     /// The current position, for [`Map::iter_from`].
-    pub fn cursor(&self) -> Cursor {
+    pub(crate) fn cursor(&self) -> Cursor {
         let mut next = [0; FRAMES_MAX];
         for (next, frame) in next.iter_mut().zip(&self.frames[..self.depth]) {
             *next = u32::try_from(frame.next).expect("a bucket counts its slots in 32 bits");
@@ -87,7 +87,7 @@ impl<'a, E: Entry> Iter<'a, E> {
 
     /// The portion of the map that this iterator has finished. The iterator will not read that portion again, even if
     /// it is resumed from its cursor.
-    pub fn passed(&self) -> Passed {
+    pub(crate) fn passed(&self) -> Passed {
         Passed(self.part())
     }
 
@@ -134,7 +134,7 @@ impl<E: Entry> Map<E> {
     /// Compares two versions of a map, and skips the nodes that they share. Returns two lists: the entries that only
     /// `self` has, and the entries that only `other` has. The result is not exact. An unchanged entry may appear in
     /// both lists if the trie stores it near a changed entry.
-    pub fn differences<'a>(&'a self, other: &'a Self) -> (Vec<&'a E>, Vec<&'a E>) {
+    pub(crate) fn differences<'a>(&'a self, other: &'a Self) -> (Vec<&'a E>, Vec<&'a E>) {
         let (mut own, mut others) = (Vec::new(), Vec::new());
         let mut open = vec![(&self.root, &other.root)];
         while let Some((one, two)) = open.pop() {

@@ -51,21 +51,34 @@ use std::marker::PhantomData;
 use std::ptr::NonNull;
 
 pub use ahead::AHEAD_MAX;
-pub use bulk::Leaves;
+pub(crate) use bulk::Leaves;
 pub(super) use cache::prefetch_value;
 use fanout::FANOUT;
-pub use hash::{PrefixHasher, hash_bytes, hash_str};
-pub use heap::{Heap, HeapStats, Pin};
-pub use iter::{Cursor, Iter};
+pub(crate) use hash::{PrefixHasher, hash_bytes, hash_str};
+pub use heap::HeapStats;
+pub(crate) use heap::{Heap, Pin};
+pub use iter::Cursor;
+pub(crate) use iter::Iter;
 use node::{
     BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag,
 };
 use part::Part;
-pub use part::Passed;
 pub use shared::{SharedBytes, SharedStr};
 
+/// Copies an entry for a new version. An entry with nested maps implements this instead of `Clone`, because the copy
+/// shares those maps. Only the map may make such a copy: it replaces the original in the current version.
+pub(crate) trait CopyOnWrite {
+    fn copy_on_write(&self) -> Self;
+}
+
+impl<E: Clone> CopyOnWrite for E {
+    fn copy_on_write(&self) -> Self {
+        self.clone()
+    }
+}
+
 /// A map entry: a value that contains its key.
-pub trait Entry: Clone + Send + Sync + 'static {
+pub(crate) trait Entry: CopyOnWrite + Sized + Send + Sync + 'static {
     /// The lookup key.
     type Key: ?Sized;
 
@@ -94,7 +107,7 @@ pub trait Entry: Clone + Send + Sync + 'static {
 
 /// The state of a map in one version: its root node and its number of entries. Dropping a `Map` does not free its
 /// nodes. Call [`Map::clear`] to free them.
-pub struct Map<E> {
+pub(crate) struct Map<E> {
     root: Slot,
     len: usize,
     entries: PhantomData<E>,
@@ -139,29 +152,29 @@ enum KeyPosition<E> {
 
 impl<E: Entry> Map<E> {
     /// An empty map. Allocates nothing.
-    pub const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self { root: Slot::EMPTY, len: 0, entries: PhantomData }
     }
 
     /// The number of entries.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// Whether there are no entries.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// The entry of a key. `heap_seed` is the [`Heap::seed`] of this map's heap.
     #[inline]
-    pub fn get(&self, heap_seed: u64, key: &E::Key) -> Option<&E> {
+    pub(crate) fn get(&self, heap_seed: u64, key: &E::Key) -> Option<&E> {
         self.get_hashed(E::hash(key, heap_seed), key)
     }
 
     /// Like `get`, for a key whose [`Entry::hash`] is known.
     #[inline]
-    pub fn get_hashed(&self, hash: u64, key: &E::Key) -> Option<&E> {
+    pub(crate) fn get_hashed(&self, hash: u64, key: &E::Key) -> Option<&E> {
         let mut slot = self.root;
         let mut digits = hash;
         loop {
@@ -194,12 +207,12 @@ impl<E: Entry> Map<E> {
     }
 
     /// All entries, in no particular order.
-    pub fn iter(&self) -> Iter<'_, E> {
+    pub(crate) fn iter(&self) -> Iter<'_, E> {
         Iter::new(self)
     }
 
     /// The entries after a position that [`Iter::cursor`] returned for this version of the map.
-    pub fn iter_from(&self, cursor: &Cursor) -> Iter<'_, E> {
+    pub(crate) fn iter_from(&self, cursor: &Cursor) -> Iter<'_, E> {
         Iter::from(self, cursor)
     }
 
@@ -214,7 +227,7 @@ impl<E: Entry> Map<E> {
     ///
     /// # Panics
     /// If the key already has an entry whose nested maps are not empty. Use [`Map::get_mut`] to change such an entry.
-    pub fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
+    pub(crate) fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
         let hash = E::hash(entry.key(), heap.seed());
         let mut trail = Trail::new();
         match self.find(heap.current(), &mut trail, hash, entry.key()) {
@@ -255,7 +268,7 @@ impl<E: Entry> Map<E> {
     }
 
     /// Removes an entry and the contents of its nested maps. Returns true if the key was present.
-    pub fn remove(&mut self, heap: &mut Heap, key: &E::Key) -> bool {
+    pub(crate) fn remove(&mut self, heap: &mut Heap, key: &E::Key) -> bool {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
         let (KeyPosition::Own(leaf, place) | KeyPosition::Shared(leaf, place)) =
@@ -281,14 +294,14 @@ impl<E: Entry> Map<E> {
     /// first gets its own clone of it.
     ///
     /// The caller must not change the entry's key.
-    pub fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
+    pub(crate) fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
         let hash = E::hash(key, heap.seed());
         let mut trail = Trail::new();
         let leaf = match self.find(heap.current(), &mut trail, hash, key) {
             KeyPosition::Own(leaf, _) => leaf,
             KeyPosition::Shared(leaf, place) => {
                 // SAFETY: the leaf is in this map, so it is alive.
-                let clone = unsafe { leaf.as_ref() }.entry.clone();
+                let clone = unsafe { leaf.as_ref() }.entry.copy_on_write();
                 // SAFETY: the old leaf is in this map. The call replaces the only reference to it with a new leaf,
                 // which holds the clone. The old entry's nested maps are not retired, because the clone still uses
                 // them.
@@ -302,7 +315,7 @@ impl<E: Entry> Map<E> {
     }
 
     /// Removes all entries and the contents of their nested maps. Older versions are not affected.
-    pub fn clear(&mut self, heap: &mut Heap) {
+    pub(crate) fn clear(&mut self, heap: &mut Heap) {
         // SAFETY: in the current version, these nodes are reachable only from `self.root`, which the next line
         // overwrites.
         unsafe { retire_newer::<E>(heap, self.root, 0) };
@@ -312,7 +325,7 @@ impl<E: Entry> Map<E> {
     /// Rolls this map back to version `to`. The argument `was` must be the handle that `share` returned for this map in
     /// that version. The caller must also roll back the heap with [`Heap::rewind`]. The cost is proportional to the
     /// number of nodes created since version `to`.
-    pub fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
+    pub(crate) fn rewind(&mut self, heap: &mut Heap, to: &Pin, was: &Self) {
         // SAFETY: in the current version, the nodes that are newer than `to` are reachable only from `self.root`. The
         // next line replaces that root with the root of `was`, which cannot reach those nodes.
         unsafe { retire_newer::<E>(heap, self.root, to.version()) };
@@ -595,7 +608,7 @@ impl Heap {
 
 /// A visitor for the maps nested in an entry. It either counts the entries of those maps, or retires the maps' nodes so
 /// that the heap can free them.
-pub struct Nested<'a>(Visit<'a>);
+pub(crate) struct Nested<'a>(Visit<'a>);
 
 enum Visit<'a> {
     /// Retires the nodes that were created after the given version number.
@@ -605,7 +618,7 @@ enum Visit<'a> {
 
 impl Nested<'_> {
     /// Visits one nested map.
-    pub fn map<E: Entry>(&mut self, map: &Map<E>) {
+    pub(crate) fn map<E: Entry>(&mut self, map: &Map<E>) {
         match &mut self.0 {
             // SAFETY: the entry holding this map is being retired, so the current version will not reach these nodes.
             Visit::Retire(heap, newer_than) => unsafe { retire_newer::<E>(heap, map.root, *newer_than) },

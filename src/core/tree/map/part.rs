@@ -32,7 +32,7 @@ pub(super) struct Part(pub(super) u8);
 
 /// Records how far a walk over the map has come. The walk has finished all parts before the one that is stored here.
 #[derive(Clone, Copy, Debug)]
-pub struct Passed(pub(super) Part);
+pub(crate) struct Passed(pub(super) Part);
 
 const _: () = assert!(PARTS == u8::MAX as usize + 1);
 

@@ -688,13 +688,20 @@ type Newest = (Map<Item<GOOD>>, Pin, u64);
 
 /// Locks the mutex by spinning on `try_lock`. A blocking `lock` would run code in std that the thread sanitizer does
 /// not instrument, so the sanitizer would not see the synchronization.
-fn lock_newest(newest: &Mutex<Newest>) -> MutexGuard<'_, Newest> {
+fn spin_lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     loop {
-        if let Ok(guard) = newest.try_lock() {
+        if let Ok(guard) = mutex.try_lock() {
             return guard;
         }
         thread::yield_now();
     }
+}
+
+/// Checks an item and its nested map, and returns its checksum.
+fn checked_sum(item: &Item<GOOD>) -> u64 {
+    assert_eq!(item.check, checksum(&item.path, item.value));
+    assert_eq!(item.names.iter().filter(|name| name.check == !name.name).count(), item.names.len());
+    item.check
 }
 
 /// Checks the newest version repeatedly until `done` is set. Returns how many times it iterated over the whole map.
@@ -703,7 +710,7 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
     let mut walks = 0u64;
     while !done.load(Ordering::Relaxed) {
         let (map, pin, sum) = {
-            let newest = lock_newest(newest);
+            let newest = spin_lock(newest);
             (newest.0.share(), newest.1.clone(), newest.2)
         };
         for _ in 0..200 {
@@ -714,9 +721,7 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
         let mut seen = 0u64;
         let mut entries = 0;
         for item in map.iter() {
-            assert_eq!(item.check, checksum(&item.path, item.value));
-            assert_eq!(item.names.iter().filter(|name| name.check == !name.name).count(), item.names.len());
-            seen = seen.wrapping_add(item.check);
+            seen = seen.wrapping_add(checked_sum(item));
             entries += 1;
         }
         assert_eq!(entries, map.len());
@@ -730,8 +735,39 @@ fn check_versions(reader: u64, seed: u64, newest: &Mutex<Newest>, done: &AtomicB
     walks
 }
 
+/// Walks through each version that it finds in `next`, as a snapshot does: it is the only reader, and gives up each part
+/// that it has passed. Returns the number of walks.
+fn walk_and_give_up(next: &Mutex<Option<Newest>>, writes: &AtomicU64, done: &AtomicBool) -> u64 {
+    const SLICE_LEN: usize = 50;
+    let mut walks = 0;
+    loop {
+        let is_done = done.load(Ordering::Relaxed);
+        let Some((map, pin, sum)) = spin_lock(next).take() else {
+            if is_done {
+                return walks;
+            }
+            thread::yield_now();
+            continue;
+        };
+        let (mut cursor, mut seen) = (map.iter().cursor(), 0u64);
+        for _ in 0..map.len().div_ceil(SLICE_LEN) {
+            let mut iter = map.iter_from(&cursor);
+            seen = iter.by_ref().take(SLICE_LEN).map(checked_sum).fold(seen, u64::wrapping_add);
+            cursor = iter.cursor();
+            pin.give_up(iter.passed());
+            // Let the writer free nodes. These loads order nothing, so only `give_up` protects the reads above.
+            let before = writes.load(Ordering::Relaxed);
+            while writes.load(Ordering::Relaxed) < before + 2 && !done.load(Ordering::Relaxed) {
+                thread::yield_now();
+            }
+        }
+        assert_eq!(seen, sum, "a version changed under its snapshot");
+        walks += 1;
+    }
+}
+
 /// Readers on other threads check whole versions while the writer edits the map, creates new versions and frees old
-/// nodes.
+/// nodes. One of them gives up the parts that it has read.
 #[test]
 fn readers_on_other_threads() {
     const READERS: usize = 3;
@@ -749,6 +785,11 @@ fn readers_on_other_threads() {
             thread::spawn(move || check_versions(reader, seed, &newest, &done))
         })
         .collect();
+    let (next, writes) = (Arc::new(Mutex::new(None)), Arc::new(AtomicU64::new(0)));
+    let snapshots = thread::spawn({
+        let (next, writes, done) = (Arc::clone(&next), Arc::clone(&writes), Arc::clone(&done));
+        move || walk_and_give_up(&next, &writes, &done)
+    });
     let mut sum = 0u64;
     for _ in 0..versions {
         for _ in 0..20 {
@@ -780,13 +821,15 @@ fn readers_on_other_threads() {
             }
         }
         let version = (map.share(), heap.freeze(), sum);
-        *lock_newest(&newest) = version;
+        *spin_lock(&newest) = version;
+        *spin_lock(&next) = Some((map.share(), heap.freeze(), sum));
+        writes.fetch_add(1, Ordering::Relaxed);
     }
     done.store(true, Ordering::Relaxed);
     let walks: u64 = readers.into_iter().map(|reader| reader.join().unwrap()).sum();
-    assert!(walks >= READERS as u64);
+    assert!(walks >= READERS as u64 && snapshots.join().unwrap() > 0);
     map.clear(&mut heap);
-    drop(newest);
+    drop((newest, next));
     heap.reclaim();
     assert_eq!(heap.stats(), HeapStats::default());
     assert_eq!(count.load(Ordering::Relaxed), 0, "entries that were never dropped");
