@@ -3,7 +3,7 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
@@ -202,6 +202,38 @@ fn settings_take_effect_or_are_rejected() -> TestResult {
     assert_eq!(cause.kind(), io::ErrorKind::ResourceBusy);
     assert!(message(ZookeeperServer::builder().tick_time(Duration::ZERO).build()).contains("tick time"));
     assert!(message(Ensemble::builder(0).build()).contains("1 to 255 members"));
+    Ok(())
+}
+
+#[test]
+fn only_an_ensemble_writes_to_the_data_of_a_member() -> TestResult {
+    let ensemble = Ensemble::builder(3).temporary().start()?;
+    ensemble.member(0).create("/test", b"1", 1)?;
+    ensemble.stop();
+    let directory = ensemble.member(0).data_dir();
+    for error in [Storage::open(directory).err(), ZookeeperServer::builder().data_dir(directory).start().err()] {
+        let error = error.expect("refused").to_string();
+        assert!(error.contains("belongs to a member of an ensemble"), "{error}");
+    }
+    Ok(())
+}
+
+/// The test holds the directory's lock, as the ring of a killed process does.
+#[test]
+fn a_start_waits_for_the_writes_of_a_killed_process() -> TestResult {
+    let starts: [fn(&Path) -> bool; 2] =
+        [|path| Storage::open(path).is_ok(), |path| ZookeeperServer::builder().data_dir(path).start().is_ok()];
+    for start in starts {
+        let directory = tempfile::tempdir()?;
+        let (ring, path) = (fs::File::open(&directory)?, directory.path().to_owned());
+        ring.lock()?;
+        let (sender, started) = mpsc::channel();
+        thread::spawn(move || sender.send(start(&path)));
+        assert_eq!(started.recv_timeout(Duration::from_millis(500)), Err(mpsc::RecvTimeoutError::Timeout));
+        assert!(fs::read_dir(&directory)?.count() <= 1, "only the lock file may exist");
+        ring.unlock()?;
+        assert!(started.recv_timeout(PATIENCE)?);
+    }
     Ok(())
 }
 

@@ -167,6 +167,12 @@ impl Epochs {
         }
     }
 
+    /// Whether the data is a copy of an ensemble's history, which only a leader may continue. That is not so for a
+    /// standalone server that has merely tried to form an ensemble.
+    pub fn belongs_to_ensemble(&self) -> bool {
+        self.current > Epoch(0) || self.lineage != Lineage::default() || self.trust == Trust::Recovering
+    }
+
     /// Whether the member has set damaged files aside or has lost its log, and nothing has replaced those records yet.
     pub fn has_damaged_files(&self) -> bool {
         self.damaged_through > Zxid::ZERO
@@ -349,6 +355,12 @@ pub(super) fn overwrite(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), Stor
 /// crash could leave the new epochs with the old marks (see [`merged`]).
 pub(super) fn overwrite_marked(disk: &mut dyn Disk, epochs: &Epochs) -> Result<(), StorageError> {
     Copies::read_any(disk, None)?.0.write_both(disk, epochs, [1, 0])
+}
+
+/// Removes the epoch files durably.
+pub(super) fn remove_all(disk: &mut dyn Disk) -> Result<(), DiskError> {
+    [ACCEPTED_NAME, CURRENT_NAME].into_iter().chain(COPY_NAMES).try_for_each(|name| remove(disk, name))?;
+    disk.sync_directory()
 }
 
 /// Whether this is the intact epoch file of a later release.

@@ -167,6 +167,11 @@ pub enum Refusal {
     /// No leader would send the data again.
     #[error("the file {} asks to discard the data, but this server is standalone", .0.name())]
     StandaloneDiscard(Intent),
+    /// The server would give out zxids that the ensemble also uses, and a leader would later overwrite those writes.
+    #[error(
+        "this data belongs to a member of an ensemble: standalone writes to it would be lost when the member rejoins"
+    )]
+    MemberData,
     /// The server would start without that data.
     #[error("{}: is a data folder inside the data folder", .0.display())]
     Nested(PathBuf),
@@ -194,6 +199,11 @@ impl Survey {
     /// Whether either folder [has data](has_data).
     pub fn has_data(&self) -> bool {
         has_data(&self.snapshot_files) || has_data(&self.log_files)
+    }
+
+    /// See [`Epochs::belongs_to_ensemble`].
+    pub fn belongs_to_ensemble(&self) -> bool {
+        self.epochs.as_ref().is_some_and(Epochs::belongs_to_ensemble)
     }
 
     /// Whether recovery would use any file. Others, such as compressed ones, are worth keeping, but give no right to vote.
@@ -268,6 +278,9 @@ pub fn plan(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
 
 /// The steps of a start with this server's own folder.
 fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
+    if policy.role == Role::Standalone && survey.belongs_to_ensemble() {
+        return Err(Refusal::MemberData);
+    }
     let is_log_lost = survey.is_log_lost();
     let standing = if survey.has_initialize {
         // At first, the file only accepts the loss of a log. The member must already wait for a leader with those writes.

@@ -112,6 +112,21 @@ impl DataDir {
         if locked.settle(completes)?.is_log_lost() { Err(Refusal::LogLost.into()) } else { Ok(locked) }
     }
 
+    /// Whether the data is an ensemble member's, whatever the configuration says.
+    ///
+    /// # Errors
+    /// If a folder cannot be read.
+    pub fn belongs_to_ensemble(&self) -> Result<bool, Error> {
+        Ok(self.survey()?.belongs_to_ensemble())
+    }
+
+    /// The same directory, read with its epochs even if the configuration lists no members.
+    #[must_use]
+    pub const fn with_epochs(mut self) -> Self {
+        self.recovery.is_member = true;
+        self
+    }
+
     /// The operation that has begun, if there is one.
     ///
     /// # Errors

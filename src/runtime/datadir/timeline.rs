@@ -178,6 +178,14 @@ impl Stopped<'_> {
         self.begin(Intent::Recover, state.repeating(plan.origin))
     }
 
+    /// Gives the new timeline to a standalone server. Call this before [`Self::end_recovery`].
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn leave_ensemble(&mut self) -> Result<(), Error> {
+        Ok(timeline::leave_ensemble(&mut *self.folder.disk)?)
+    }
+
     /// Lets the server start. Its new timeline begins at `first`.
     ///
     /// # Errors

@@ -100,6 +100,12 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
     let (place, advice) = match refusal {
         Refusal::Unfinished(intent) => (layout.beside(&intent.name()), how_to_finish(*intent).to_owned()),
         Refusal::StandaloneDiscard(intent) => (layout.beside(&intent.name()), "remove the file".to_owned()),
+        Refusal::MemberData => (
+            data_dir,
+            "to stay in the ensemble, put the server.N lines back. To continue without the other members, or to use a \
+             copy of a member's data, run `zoo-server recover ZOO_CFG`, and then the command that it prints"
+                .to_owned(),
+        ),
         Refusal::Nested(path) => (
             path.clone(),
             format!("to use its data, let it replace the {FOLDER} around it; otherwise move it elsewhere"),

@@ -56,6 +56,7 @@ const ROWS: &[Row] = &[
     row(|| beside_archive(Site::member("log")), "backup restore archive zoo.cfg"),
     row(|| imported(Site::member("log")), "recover zoo.cfg --member-list 1,2 --accept 0x4 --yes"),
     row(|| imported(Site::member("data")), "recover zoo.cfg --member-list 1 --accept 0x4 --yes"),
+    row(|| imported(Site::member("log")).without_members(), "recover zoo.cfg --accept 0x4 --yes"),
     row(with_high_promise, "recover zoo.cfg --member-list 1,2 --join 0x100200000001"),
 ];
 

@@ -157,6 +157,11 @@ impl Site {
         site
     }
 
+    /// The same folders, after the operator has removed the `server.N` lines.
+    pub(crate) fn without_members(self) -> Self {
+        Self { members: 0, ..self }
+    }
+
     fn new(log_dir: &'static str, members: u32) -> Self {
         let site = Self { root: temporary_folder(), log_dir, members, ports: RefCell::default() };
         fs::create_dir(site.path("data")).expect("created");

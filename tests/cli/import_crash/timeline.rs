@@ -47,6 +47,19 @@ fn a_power_cut_in_recover_leaves_the_old_timeline_or_the_new_one() {
 }
 
 #[test]
+fn a_power_cut_never_lets_a_standalone_server_continue_the_timeline_of_a_member() {
+    let site = survivor().without_members();
+    let old = site.refuses("run", "zoo-server recover").state();
+    after_each_cut("recover --accept, standalone", &site, ACCEPT, || {
+        if site.outcome("run").is_err() {
+            site.refuses("run", "zoo-server recover").ok(ACCEPT);
+        }
+        let state = site.start();
+        assert_eq!((state.digest, state.zxid.epoch().0), (old.digest, old.epochs.0 + Epoch::RESTORE_LEAP));
+    });
+}
+
+#[test]
 fn a_power_cut_never_leaves_a_joining_member_merely_empty() {
     let site = survivor();
     let old = site.start();

@@ -265,19 +265,3 @@ def test_second_restore_of_one_file(new_ensemble, epochs):
     ensemble.start([1, 2])
     names = base | write(ensemble, restore([1, 2]), "new", 30)
     check_joins_after_discard(ensemble, 3, check_stays_out(ensemble, 3, names))
-
-
-@full
-def test_member_that_ran_standalone(three):
-    """A follower's folder serves clients alone for a while. Its records get the zxids that the leader also gives out. It
-    must take a snapshot and keep its files, although no later record shows a difference (see "Known limits")"""
-    names = check_serve(three, three.ids, write(three, three.start(), "base"))
-    odd = min(set(three.ids) - {three.leader()})
-    three.stop(odd)
-    with Server("zoo", {"dataDir": three[odd].data_folder}) as alone:
-        assert Client(alone).create("/alone").err == OK
-        alone.stop()
-    names |= write(three, three.leader(), "later", 1)
-    three.start([odd])
-    check_serve(three, [odd, three.leader()], names)
-    assert three[odd].has_on_disk(b"/alone", "*.replaced") and "digest differs" not in three[odd].log()

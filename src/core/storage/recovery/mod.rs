@@ -47,7 +47,6 @@ use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
 use crate::ids::{SessionId, Zxid};
-use crate::lineage::Lineage;
 use crate::tree::Tree;
 
 /// The result of recovery.
@@ -118,10 +117,7 @@ pub fn recover(
         let log = if snapshot.is_some() { epochs::Log::Own } else { epochs::Log::MayBeForeign };
         member_epochs(disk, tail.end.zxid, log, has_lost_records)?
     } else {
-        (
-            Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() },
-            forget_lineage(disk),
-        )
+        (Epochs { accepted: tail.end.zxid.epoch(), current: tail.end.zxid.epoch(), ..Epochs::default() }, None)
     };
     let snapshots = SnapshotRepairs { installed, damaged, obsolete };
     let Applied { tree, sessions, transactions, transaction_bytes, digest_mismatches, .. } = applied;
@@ -161,13 +157,6 @@ fn check_not_set_aside(disk: &mut dyn Disk, options: &Options) -> Result<(), Sto
         return Err(StorageError::Missing { file: "the data".to_owned(), offset: 0, what });
     }
     Ok(())
-}
-
-/// A standalone server continues the last epoch of a former member's data. That epoch's id would then name two different
-/// histories, so the lineage must go.
-fn forget_lineage(disk: &mut dyn Disk) -> Option<EpochRepair> {
-    let saved = epochs::read(disk, Zxid::ZERO).ok()?.epochs;
-    (saved.lineage != Lineage::default()).then(|| EpochRepair::Rewrite(Epochs { lineage: Lineage::default(), ..saved }))
 }
 
 /// Reads the epochs of an ensemble member, and decides whether they must be saved again. `last` is the last zxid in the

@@ -114,3 +114,12 @@ fn save_lineage(disk: &mut dyn Disk, plan: Plan, old: &Replaced, zxid: Zxid) -> 
 pub fn save_joining(disk: &mut dyn Disk, epoch: Epoch) -> Result<(), StorageError> {
     epochs::save(disk, Epochs::joining(epoch).into())
 }
+
+/// Turns a member's data into a standalone server's. Call this only right after [`install`]: the zxid of the new state is
+/// above all of the member's promises, so the epochs are no longer needed.
+///
+/// # Errors
+/// If the disk fails.
+pub fn leave_ensemble(disk: &mut dyn Disk) -> Result<(), StorageError> {
+    Ok(epochs::remove_all(disk)?)
+}

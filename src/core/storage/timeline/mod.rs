@@ -14,7 +14,7 @@ mod state;
 mod tests;
 
 pub use file::{FileSummary, Fingerprint, fingerprint, read_file};
-pub use install::{Outcome, Plan, Replaced, install, resume, save_joining};
+pub use install::{Outcome, Plan, Replaced, install, leave_ensemble, resume, save_joining};
 pub use state::{Limits, State};
 
 pub use super::validate::{EPOCH_MAX, Invalid};

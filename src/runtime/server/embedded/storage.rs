@@ -4,7 +4,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use zoo_core::storage::{DurableTree, DurableTreeOptions, OperationError, later};
+use zoo_core::storage::startup::Refusal;
+use zoo_core::storage::{DurableTree, DurableTreeOptions, OperationError, later, salvage};
 use zoo_core::wire::stat::Stat;
 
 use super::RECORD_LEN_MAX;
@@ -43,8 +44,8 @@ use crate::rt::{clock, process};
 /// The crate page explains [versions](crate#versions) and [calls from async code](crate#calls-from-async-code).
 ///
 /// A `Storage` writes its directory in the same format as the server. After you close the `Storage`, a standalone
-/// server can therefore use that directory. Never open the directory of an ensemble member: the other members would not
-/// learn of the changes.
+/// server can therefore use that directory. It refuses the directory of an ensemble member, because the other members
+/// would not learn of the changes.
 pub struct Storage {
     tree: DurableTree,
     directory: PathBuf,
@@ -55,14 +56,18 @@ impl Storage {
     /// at most 9 MiB of disk space.
     ///
     /// # Errors
-    /// [`ErrorKind::Start`] if the directory is unusable or in use.
+    /// [`ErrorKind::Start`] if the directory is unusable, is in use, or belongs to an ensemble member.
     /// [`ErrorKind::Storage`] if acknowledged data is missing or corrupted, or a later release has written it.
     pub fn open(directory: impl AsRef<Path>) -> Result<Self, Error> {
         let directory = directory.as_ref();
         let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
         later::refuse(&mut ReadOnlyFolder::uncached(directory)).map_err(|error| failed(ErrorKind::Storage(error)))?;
-        let ring = Ring::open(directory, &disk::Options::default());
-        let ring = ring.map_err(|error| failed(StartError::new(datadir::Error::Open(error).into()).into()))?;
+        let unusable = |error: datadir::Error| failed(StartError::new(error.into()).into());
+        let mut ring = Ring::open(directory, &disk::Options::default()).map_err(|error| unusable(error.into()))?;
+        let epochs = salvage::saved_epochs(&mut ring).map_err(|error| failed(ErrorKind::Storage(error)))?;
+        if epochs.is_some_and(|epochs| epochs.belongs_to_ensemble()) {
+            return Err(unusable(Refusal::MemberData.into()));
+        }
         let mut options = DurableTreeOptions::new(process::random());
         options.tree.hash_seed = process::random();
         options.core.record_len_max = RECORD_LEN_MAX;

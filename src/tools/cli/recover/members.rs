@@ -15,6 +15,7 @@ use crate::config::{self, Config, QuorumConfig, Source};
 pub(super) struct NewMembers {
     list: Membership,
     my_id: ServerId,
+    is_standalone: bool,
 }
 
 impl NewMembers {
@@ -37,8 +38,13 @@ impl NewMembers {
         } else if list.participants().count() < if quorum.rules.standalone_enabled && has_observers { 2 } else { 1 } {
             Err(invalid("too few servers would vote".to_owned()))
         } else {
-            Ok(Self { list, my_id })
+            Ok(Self { is_standalone: list.members.len() == 1 && quorum.rules.standalone_enabled, list, my_id })
         }
+    }
+
+    /// Whether the server runs standalone with this list.
+    pub(super) const fn is_standalone(&self) -> bool {
+        self.is_standalone
     }
 
     /// The ids of the other members.

@@ -1,7 +1,8 @@
 //! `zoo-server recover`: continues from the surviving members after a quorum is lost for good.
 //!
 //! - Without options, it shows how far this member got, so that the operator can choose a survivor.
-//! - `--accept` starts a new timeline with the chosen survivor's data.
+//! - `--accept` starts a new timeline with the chosen survivor's data. If that server continues standalone, the data
+//!   stops being a member's. No other way leads from an ensemble to a standalone server.
 //! - `--join` empties another member, which then waits for that timeline.
 //!
 //! Each of them can be repeated after a crash. Until `--accept` is complete, the member does not start.
@@ -31,7 +32,8 @@ use crate::config::{APACHE_FOLDER, Config, FOLDER};
 
 pub(super) fn run(args: &RecoverArgs) -> ExitCode {
     ended(configured(&args.config).and_then(|(config, options)| {
-        let recovery = Recovery { args, config: &config, options: &options, data_dir: &options.data_dir() };
+        let data_dir = &options.data_dir().with_epochs();
+        let recovery = Recovery { args, config: &config, options: &options, data_dir };
         let result = match (args.accept, args.join) {
             (Some(zxid), _) => recovery.accept(zxid),
             (_, Some(zxid)) => recovery.join(zxid),
@@ -64,11 +66,33 @@ impl<'a> Recovery<'a> {
 
     fn new_members(&self) -> Result<NewMembers, Failure> {
         let Some(quorum) = &self.config.quorum else {
-            let problem = "this server is standalone, so it needs no quorum";
-            let advice = "start it; if its data is lost, run `zoo-server backup restore`";
+            let (problem, advice) = if self.has_member_data()? {
+                (
+                    "the configuration lists no ensemble",
+                    "put the server.N lines back, or leave out --member-list and --join",
+                )
+            } else {
+                (
+                    "this server is standalone, so it needs no quorum",
+                    "start it; if its data is lost, run `zoo-server backup restore`",
+                )
+            };
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&self.args.config.file.display()), Some(advice)));
         };
         NewMembers::parse(self.args.members.as_deref(), quorum, self.args.accept.is_some())
+    }
+
+    fn has_member_data(&self) -> Result<bool, Failure> {
+        self.data_dir.belongs_to_ensemble().map_err(|error| self.failed(error))
+    }
+
+    /// The list to save. `None` if the configuration of this former member is standalone already: the operator has
+    /// removed the list, or an earlier attempt of a command that `is_repeated`.
+    fn members_to_save(&self, is_repeated: bool) -> Result<Option<NewMembers>, Failure> {
+        if self.config.quorum.is_none() && (is_repeated || self.args.members.is_none() && self.has_member_data()?) {
+            return Ok(None);
+        }
+        self.new_members().map(Some)
     }
 
     /// Locks and reads the folder of a member that has data.
@@ -78,7 +102,7 @@ impl<'a> Recovery<'a> {
     }
 
     fn show(&self) -> Result<(), Failure> {
-        self.new_members()?;
+        self.members_to_save(false)?;
         let (_lock, contents) = self.open(|_| false)?;
         print_text(&report::choice(self.config, &self.args.config, &contents));
         // The process ends now. Freeing each znode would take a third of the command's time.
@@ -88,15 +112,17 @@ impl<'a> Recovery<'a> {
 
     fn accept(&self, last: Zxid) -> Result<(), Failure> {
         let is_own = |intent| matches!(intent, Intent::Recover(_));
-        // A crash may have come after the new list had made this server standalone.
         let is_repeated = self.data_dir.intent().map_err(|error| self.failed(error))?.is_some_and(is_own);
-        let members = (self.config.quorum.is_some() || !is_repeated).then(|| self.new_members()).transpose()?;
+        let members = self.members_to_save(is_repeated)?;
         let (mut folder, contents) = self.open(is_own)?;
         let asked = RecoverRequest { last, keeps_sessions: self.args.sessions.are_kept() };
         let zxid = match folder.resume_recovery(asked).map_err(|error| self.failed(error))? {
             Some(zxid) => zxid,
             None => self.install(&mut folder, contents, last)?,
         };
+        if members.as_ref().is_none_or(NewMembers::is_standalone) {
+            folder.leave_ensemble().map_err(|error| self.failed(error))?;
+        }
         let saved = members.as_ref().map_or(Ok(()), |members| members.save(self.config, self.options, self.args, zxid));
         // The data is complete. If the list could not be saved, the operator edits it by hand.
         folder.end_recovery(asked, zxid).map_err(|error| self.failed(error))?;
@@ -176,7 +202,8 @@ impl<'a> Recovery<'a> {
 fn confirm() -> Result<(), Failure> {
     print_text(
         "If the lost servers start again with their old data, they can elect a leader and serve clients beside this \
-         ensemble.\nHave you made sure that they cannot? Type yes to continue:\n",
+         ensemble.\nIf this is only a copy for tests, answer yes, and leave the original members alone.\n\
+         Have you made sure that the lost servers cannot start? Type yes to continue:\n",
     );
     let mut answer = String::new();
     if io::stdin().lock().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&&*answer.trim().to_lowercase()) {

@@ -31,7 +31,9 @@ pub(super) fn lack_of_data(data: &Contents) -> (&'static str, &'static str) {
         let advice = "mount its log or run `zoo-server repair` on it first, because those files may reach furthest";
         ("this member has set damaged files aside or has lost its log", advice)
     } else {
-        ("this member has no data", "choose another survivor, or run `zoo-server backup restore`")
+        let advice = "choose another survivor, or run `zoo-server backup restore`; to start with an empty tree, move \
+                      zoo-1 out of dataDir and dataLogDir";
+        ("this member has no data", advice)
     }
 }
 
@@ -46,7 +48,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
         let (problem, advice) = lack_of_data(data);
         return format!("{text}You cannot continue from here, because {problem}: {advice}.\n");
     }
-    if data.epochs.lineage.is_newly_restored() {
+    if data.epochs.lineage.is_newly_restored() && config.quorum.is_some() {
         let join = format!("{} --member-list LIST --join {last}", command(args));
         return format!(
             "{text}This member begins a new timeline. To let another member join it, run there:\n  {join}\n"
@@ -55,13 +57,19 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     text += "Compare this line on all survivors. Choose an intact one with the highest epoch, and then the highest last zxid.\n";
     text += "Writes that only the lost servers have will be lost.\n";
     text.extend(config.archive.as_ref().map(|store| reach_of(store, last)));
+    if config.archive.is_some() {
+        text +=
+            "If this is a copy for tests, remove zoo.backup.store first. Its data would become the newest backup.\n";
+    }
     let flag = if doubt(data).is_some() { " --even-in-doubt" } else { "" };
-    let _ = writeln!(
-        text,
-        "To continue from this server, add the ids of the other survivors to --member-list, and run:\n  \
-         {} --member-list {id} --accept {last}{flag}",
-        command(args)
-    );
+    let (how, list) = match config.quorum {
+        Some(_) => (
+            "from this server, add the ids of the other survivors to --member-list, and",
+            format!(" --member-list {id}"),
+        ),
+        None => ("standalone with this data,", String::new()),
+    };
+    let _ = writeln!(text, "To continue {how} run:\n  {}{list} --accept {last}{flag}", command(args));
     text
 }
 
@@ -88,7 +96,9 @@ pub(super) fn after_accept(args: &RecoverArgs, members: Option<&NewMembers>, fir
     let mut text = format!("The new timeline begins at {first}. The old files are kept as *.replaced.\n");
     let others = members.map(NewMembers::others).unwrap_or_default();
     if others.is_empty() {
-        return text + "Start this server. To add members later, see \"Two of three servers are gone\" in the guide.\n";
+        return text
+            + "Start this server. Before an old member joins it, run `zoo-server discard` on that member. \"Recover from \
+               a lost quorum\" in the guide has the steps.\n";
     }
     let list = args.members.as_ref().map(|list| format!(" --member-list {}", quoted(list))).unwrap_or_default();
     let _ = writeln!(

@@ -219,12 +219,3 @@ fn a_gap_between_the_snapshots_and_the_log_is_an_error() {
     let error = recover(&mut disk.clone(), &Options::default(), &mut |_| {}).err().expect("data loss");
     assert!(matches!(&error, StorageError::Missing { file, .. } if *file == segment_name(segments[1])), "{error}");
 }
-
-#[test]
-fn a_standalone_server_forgets_the_lineage_of_a_former_member() {
-    let mut disk = SimDisk::new(1);
-    let lineage = Lineage::unknown(Zxid(7));
-    epochs::save(&mut disk, Epochs { lineage, ..joined() }.into()).expect("disk space");
-    let recovered = recover(&mut disk, &Options::default(), &mut |_| {}).expect("recovery succeeds");
-    assert_eq!(recovered.log.epochs, Some(EpochRepair::Rewrite(joined())));
-}
