@@ -63,6 +63,18 @@ jobs:
       # The cache would keep only a part of the Python environment.
       - run: rm -rf target/test-env
 
+  # A new advisory must not block unrelated changes. .cargo/deny.toml explains the accepted ones.
+  advisories:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo deny check advisories
+
   miri:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
