@@ -102,8 +102,8 @@ wait_for_data() {
                 return
             fi
         done
-        pause "this member's data is discarded or was not restored, and no other server runs; restore it with maintenance.sh. \
-To accept an empty tree instead, run this for each pod: kubectl exec $POD_NAME -c init -- touch /data/initialize"
+        pause "this member's data is discarded or was not restored, and no other server runs; if another pod has the data, \
+wait for it. Otherwise restore it with maintenance.sh. To accept an empty tree instead, run this for each pod: kubectl exec $POD_NAME -c init -- touch /data/initialize"
     done
 }
 

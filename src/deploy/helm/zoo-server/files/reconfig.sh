@@ -43,7 +43,8 @@ reconfigure() {
 
 until reconfigure; do
     if [ "$SECONDS" -ge "$TIMEOUT_SECONDS" ]; then
-        echo "could not confirm $REPLICA_COUNT voters; repair the pods named above, and run helm upgrade again" >&2
+        echo "could not confirm $REPLICA_COUNT voters; repair the pods named above, and run helm upgrade again." \
+            "A change of replicaCount needs a quorum; without one, see \"Continue after a lost quorum\" in the guide" >&2
         exit 1
     fi
     sleep 1
