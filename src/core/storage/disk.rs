@@ -188,7 +188,7 @@ pub trait Disk: Send {
         let _ = file;
         Ok(FileStat::default())
     }
-    /// Whether an open file is also open elsewhere, for example in a program that copies it.
+    /// Whether an open file may be in use elsewhere: a program copies it, or a backup has a hard link to it.
     fn is_shared(&mut self, file: FileId) -> bool {
         let _ = file;
         false

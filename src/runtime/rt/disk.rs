@@ -579,7 +579,7 @@ impl Disk for Ring {
     }
 
     fn is_shared(&mut self, file: FileId) -> bool {
-        folder::is_open_elsewhere(&self.file(file).file)
+        !folder::is_private(&self.file(file).file)
     }
 
     fn has_directory_changed(&mut self) -> bool {

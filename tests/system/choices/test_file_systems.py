@@ -74,9 +74,20 @@ def test_o_direct_and_holes(start_server, mount, cleanup, tmp_path, kind):
 @pytest.mark.cc
 @pytest.mark.ext4
 def test_purge_without_leases(start_server, mount, cleanup, tmp_path):
-    """The server cannot see a reader, and purges as if there were none."""
+    """The server cannot see a reader, so it must expect one."""
     server = start_server(SMALL | {"dataDir": mount("ext4", 500), "snapCount": 4}, environment=preloaded(tmp_path, WITHOUT_LEASES))
-    assert is_freed_in_pieces(server, cleanup, os.O_RDONLY)
+    assert not is_freed_in_pieces(server, cleanup, os.O_RDONLY)
+
+
+@pytest.mark.ext4
+def test_a_purge_leaves_a_hard_link_whole(start_server, mount):
+    """`cp -al` makes such a backup."""
+    disk = mount("ext4", 500)
+    writer, link = Writer(start_server(SMALL | {"dataDir": disk, "snapCount": 4})), Path(disk, "backup")
+    writer.write()
+    link.hardlink_to(used_segments(disk)[0])
+    wait_for("the segment is purged", lambda: writer.fill(2) or link.stat().st_nlink == 1)
+    assert link.stat().st_blocks * 512 >= link.stat().st_size
 
 
 @pytest.mark.btrfs

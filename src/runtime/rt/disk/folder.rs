@@ -187,21 +187,21 @@ fn leads_to(path: &Path, open: &File) -> bool {
     identity(fs::metadata(path)) == identity(open.metadata())
 }
 
+/// Whether a file is proven to have no other name and no other reader.
+pub(super) fn is_private(file: &File) -> bool {
+    file.metadata().is_ok_and(|metadata| metadata.nlink() <= 1) && is_sole_opener(file)
+}
+
 /// Linux grants a write lease only to the sole opener of a file. The answer is `false` where leases are not allowed.
-pub(super) fn is_open_elsewhere(file: &File) -> bool {
+fn is_sole_opener(file: &File) -> bool {
     /// `F_SETSIG`, which the crate `libc` lacks.
     const SET_SIGNAL: libc::c_int = 10;
     // SAFETY: the descriptor is open, and these commands take an integer and touch no memory.
     let control = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
     // An open during the lease sends a signal. The default one would end the process, and this one is ignored.
-    if !control(SET_SIGNAL, libc::SIGURG) {
-        return false;
-    }
-    if control(libc::F_SETLEASE, libc::F_WRLCK) {
-        control(libc::F_SETLEASE, libc::F_UNLCK);
-        return false;
-    }
-    io::Error::last_os_error().kind() == io::ErrorKind::WouldBlock
+    control(SET_SIGNAL, libc::SIGURG)
+        && control(libc::F_SETLEASE, libc::F_WRLCK)
+        && control(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
 pub(in crate::rt) fn file_stat(metadata: &Metadata) -> FileStat {
