@@ -72,7 +72,8 @@ impl Pin {
     /// their replaced nodes early. The caller must not read those parts again; see the module documentation.
     pub(crate) fn give_up(&self, passed: Passed) {
         // `Release` ordering ensures that all reads of these parts of the map happen before their nodes are freed.
-        self.0.given_up.fetch_max(passed.0.0, Ordering::Release);
+        // The thread sanitizer does not see the ordering of `fetch_max`.
+        self.0.given_up.update(Ordering::Release, Ordering::Relaxed, |before| before.max(passed.0.0));
     }
 
     /// Whether all other clones are dropped. If so, their reads have happened before this call.
