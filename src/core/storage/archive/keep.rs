@@ -66,7 +66,12 @@ impl Timeline {
     }
 
     pub(super) fn record_period(&self, store: &dyn Store, period: Period) -> Result<(), StoreError> {
-        store.create(&period.object(self.number), Bytes::new()).map(drop)
+        let name = period.object(self.number);
+        // A read is cheaper than a refused write, and also works in a full store.
+        if store.read(&name, usize::MAX)?.is_none() {
+            store.create(&name, Bytes::new())?;
+        }
+        Ok(())
     }
 
     /// Replaces the longer periods with `period`. A server that still has a longer one records it again.

@@ -81,15 +81,11 @@ impl Archiver {
         }
     }
 
-    /// Records this server's period, once for each listing of the archive. A server that is not in charge does so too,
-    /// because the one in charge may be its copy.
-    pub(super) fn record_period(&self, store: &dyn Store, attachment: &mut Attachment) -> Result<(), ArchiveError> {
+    /// Records this server's period if the timeline lacks it, as after `backup prune`. A server that is not in charge does
+    /// so too, because the one in charge may be its copy.
+    pub(super) fn record_period(&self, store: &dyn Store, timeline: &Timeline) -> Result<(), ArchiveError> {
         let Mode::Continuous { keep } = self.options.mode else { return Ok(()) };
-        if !attachment.has_period && !attachment.timeline.periods(store)?.contains(&Period::of(keep)) {
-            attachment.timeline.record_period(store, Period::of(keep))?;
-        }
-        attachment.has_period = true;
-        Ok(())
+        Ok(timeline.record_period(store, Period::of(keep))?)
     }
 
     /// The longer of this server's period and the timeline's. `None` keeps everything.

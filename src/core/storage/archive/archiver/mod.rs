@@ -313,7 +313,8 @@ impl Archiver {
         let Some(mut attachment) = attachment else { return Ok(Ok(())) };
         let audited = self.audit.failure().filter(|_| is_round).cloned();
         let cleaned = self.clean(store, &mut attachment, is_round, now).and_then(|()| audited.map_or(Ok(()), Err));
-        let appended = self.record_period(store, &mut attachment).and_then(|()| {
+        let recorded = if is_round { self.record_period(store, &attachment.timeline) } else { Ok(()) };
+        let appended = recorded.and_then(|()| {
             attachment.goal.map_or(Ok(()), |goal| self.append(store, &mut local, &mut attachment, goal, now))
         });
         let result = appended.map(|()| self.step_job(store, &mut local, &mut attachment, now).and(cleaned));

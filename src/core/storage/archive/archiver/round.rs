@@ -35,8 +35,6 @@ pub(super) struct Attachment {
     pub(super) verified: Zxid,
     /// Whether this server writes in this round.
     pub(super) is_in_charge: bool,
-    /// Whether the timeline is known to have this server's retention period.
-    pub(super) has_period: bool,
     /// How far the log is still to be written in this round.
     pub(super) goal: Option<Zxid>,
     /// The first and the last snapshot that lead to the timeline's end.
@@ -327,7 +325,6 @@ impl Archiver {
             verified: timeline.end().zxid.min(local.committed.zxid),
             timeline,
             is_in_charge: false,
-            has_period: false,
             goal: None,
             first_snapshot: None,
             newest_snapshot: None,

@@ -96,8 +96,12 @@ fn an_original_that_is_not_in_charge_can_raise_the_period() {
     let [mut original, mut copy] = original_and_copy(&store, true, Some(DAY));
     work(&mut copy, &store, 1);
     original.restart(FOREVER, true);
-    original.round(&store);
-    assert_eq!(Timeline::read(&store, 1).unwrap().period(&store), Ok(Some(Period::Forever)));
+    let timeline = Timeline::read(&store, 1).unwrap();
+    for _ in 0..2 {
+        original.round(&store);
+        assert_eq!(timeline.period(&store), Ok(Some(Period::Forever)));
+        timeline.shorten_period(&store, Period::of(Some(INTERVAL))).unwrap();
+    }
 }
 
 #[test]
