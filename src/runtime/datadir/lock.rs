@@ -83,6 +83,8 @@ impl DataDir {
         {
             return Err(Error::NoFolder(missing.to_owned()));
         }
+        // Otherwise the reads below could hang on the same disk, without a message.
+        self.layout.own().into_iter().for_each(FolderLock::wait_for_orphaned_writes);
         self.refuse_later()?;
         let mut locked = Locked { dir: self, locks: Vec::new() };
         locked.lock_folders()?;

@@ -8,6 +8,7 @@ use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, Shutdown, SocketAddr};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::time::{Duration, Instant};
 
 use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
 use socket2::{Domain, Protocol, Socket, Type};
@@ -133,8 +134,17 @@ impl HeldPort {
 pub type StdListener = std::net::TcpListener;
 
 /// Opens a port like [`Listener::bind`], as a nonblocking socket for the runtime of the HTTP interfaces.
+///
+/// Waits up to half a second for a port that is in use. The kernel closes the files of a killed server in reverse order,
+/// so these ports become free only after its data folder.
 pub fn bind_for_tokio(addr: SocketAddr, backlog: u32) -> Result<StdListener, BindError> {
-    listen(addr, backlog, false).map(StdListener::from).map_err(|source| BindError::new(addr, source))
+    let deadline = Instant::now() + Duration::from_millis(500);
+    loop {
+        match listen(addr, backlog, false).map_err(|source| BindError::new(addr, source)) {
+            Err(BindError::InUse { .. }) if Instant::now() < deadline => std::thread::sleep(Duration::from_millis(5)),
+            result => return result.map(StdListener::from),
+        }
+    }
 }
 
 /// An open port.

@@ -1,14 +1,13 @@
 //! `zoo-server run`: server startup and shutdown.
 
 use std::backtrace::Backtrace;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
 use zoo_runtime::admin::version::VERSION;
-use zoo_runtime::datadir::{DataDir, Finished};
+use zoo_runtime::datadir::{self, DataDir, Finished};
 use zoo_runtime::rt::disk::FolderLock;
 use zoo_runtime::rt::signal::{self, Signal};
 use zoo_runtime::rt::{executor, limits};
@@ -107,7 +106,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         print_text(&format!("{}\n", check_text(&config)));
         return Ok(None);
     }
-    wait_for_predecessor(&config.server.log_folder);
+    wait_for_predecessor(&config)?;
     let audit = config.audit.as_ref().map(open_audit_log).transpose()?;
     warn_of_exposed_ports(&config);
     let mut http_options = config.http.clone();
@@ -136,23 +135,25 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     Ok(Some(Started { server, http, audit, banner, config, data_dir }))
 }
 
-/// `kill -9` returns before its process has released the data folder and the ports. A JVM starts too slowly to notice,
-/// so Apache's restart scripts do not wait. A server that keeps running is reported later, by its lock or its ports.
-fn wait_for_predecessor(folder: &Path) {
+/// `kill -9` returns before its process has released the data folder. A JVM starts too slowly to notice, so Apache's
+/// restart scripts do not wait. If the process stays, the error names it, and not a port that it holds.
+fn wait_for_predecessor(config: &Config) -> Result<(), Failure> {
     const EXIT_TIME_MAX: Duration = Duration::from_secs(2);
-    const PAUSE: Duration = Duration::from_millis(50);
+    let (folder, start) = (&config.server.log_folder, Instant::now());
     if FolderLock::is_held(folder) {
         tracing::info!(
             target: "server",
             folder = %folder.display(), "waiting for the lock of the data folder, in case its process is exiting"
         );
-        let start = Instant::now();
-        while FolderLock::is_held(folder) && start.elapsed() < EXIT_TIME_MAX {
-            thread::sleep(PAUSE);
-        }
-        // The kernel closes the files of a process one after the other.
-        thread::sleep(PAUSE);
     }
+    while FolderLock::is_held(folder) {
+        if start.elapsed() > EXIT_TIME_MAX {
+            let refused = |error| advice::start_failed(&datadir::Error::Open(error).into(), config);
+            return FolderLock::take(folder).map(drop).map_err(refused);
+        }
+        thread::sleep(Duration::from_millis(5));
+    }
+    Ok(())
 }
 
 /// Starts a new server with the restored data. Also returns the outcome of the restore, for the response to the admin

@@ -14,7 +14,7 @@ from tests.system.lib.cgroups import WriteThrottle
 from tests.system.lib.client import OK, Client
 from tests.system.lib.disks import Promises, claim_fua
 from tests.system.lib.frames import Op, set_data_body
-from tests.system.lib.servers import spawn_child, zoo_binary
+from tests.system.lib.servers import free_port, spawn_child, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 
 WAITING = "waiting for the lock of the data folder, because the disk"
@@ -22,6 +22,10 @@ WAITING = "waiting for the lock of the data folder, because the disk"
 
 def needs_throttle(test):
     return pytest.mark.ext4(pytest.mark.cgroups(pytest.mark.io_uring(test)))
+
+
+def with_admin_port():
+    return {"admin.enableServer": "true", "admin.serverAddress": "127.0.0.1", "admin.serverPort": free_port()}
 
 
 def folders(server):
@@ -156,24 +160,23 @@ def test_a_waiting_server_can_be_stopped(server):
 
 
 @pytest.mark.system
-def test_a_start_waits_for_a_process_that_is_about_to_exit(server, new_server):
-    successor = new_server(server.keys)
-    successor.port = server.port
-    successor.spawn()
-    wait_for("the successor waits", lambda: "in case its process is exiting" in successor.log())
-    # The wait has a limit, which a busy machine could exceed.
-    successor.pause()
-    server.kill()
-    successor.send_signal(signal.SIGCONT)
-    successor.wait_serving()
+def test_a_second_server_names_the_first_and_not_its_port(start_server, new_server):
+    first = start_server(with_admin_port())
+    code, said = new_server(first.keys).fails_to_start()
+    assert code == 3 and "in case its process is exiting" in said and f"is in use by process {first.pid}" in said
 
 
 @pytest.mark.fallback
-@pytest.mark.parametrize("count", [pytest.param(10, marks=pytest.mark.system), pytest.param(200, marks=pytest.mark.full)])
-def test_immediate_restarts(server, count):
-    promises = Promises()
-    for _ in range(count):
+@pytest.mark.full
+def test_immediate_restarts(start_server, new_server):
+    """As in a script, each start follows `kill -9` without waiting for the exit."""
+    promises, server = Promises(), start_server(with_admin_port())
+    successor = new_server(server.keys)
+    successor.port = server.port
+    for _ in range(200):
         assert promises.write(Client(server), 100) == OK
+        server.send_signal(signal.SIGKILL)
+        successor.start()
         server.kill()
-        server.start()
+        server, successor = successor, server
     promises.check(server)

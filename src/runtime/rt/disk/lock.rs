@@ -60,17 +60,23 @@ pub struct FolderLock {
 }
 
 impl FolderLock {
-    /// Creates the folder if it is missing, and locks it. Waits for as long as the disk has writes of a killed process,
-    /// and logs that.
+    /// Creates the folder if it is missing, and locks it. [Waits](Self::wait_for_orphaned_writes) for a killed owner.
     ///
     /// # Errors
     /// If a running process holds the lock, or the lock file cannot be opened.
     pub fn take(folder: &Path) -> Result<Arc<Self>, OpenError> {
-        let (start, mut next_warning) = (Instant::now(), FIRST_WARNING);
         loop {
+            Self::wait_for_orphaned_writes(folder);
             if let Some(lock) = Self::try_take(folder, None)? {
                 return Ok(lock);
             }
+        }
+    }
+
+    /// Waits for as long as the disk has writes of a killed process, and logs that. Changes nothing.
+    pub fn wait_for_orphaned_writes(folder: &Path) {
+        let (start, mut next_warning) = (Instant::now(), FIRST_WARNING);
+        while matches!(File::open(folder).and_then(Flock::try_new), Ok(None)) && !Self::is_held(folder) {
             if start.elapsed() >= next_warning {
                 next_warning = start.elapsed() + WARNING_INTERVAL;
                 tracing::warn!(
