@@ -167,8 +167,8 @@ impl Epochs {
         }
     }
 
-    /// Whether the data is a copy of an ensemble's history, which only a leader may continue. That is not so for a
-    /// standalone server that has merely tried to form an ensemble.
+    /// Whether the data is a copy of an ensemble's history, which only a leader may continue. A mere promise to a
+    /// candidate does not count.
     pub fn belongs_to_ensemble(&self) -> bool {
         self.current > Epoch(0) || self.lineage != Lineage::default() || self.trust == Trust::Recovering
     }
@@ -205,6 +205,8 @@ pub(super) struct Found {
     pub(super) is_unsaved: bool,
     /// Whether the epoch files are an older copy than the log. `epochs` then holds the epoch of the log's last record.
     pub(super) is_outdated: bool,
+    /// Whether the folder has no epoch file at all, so `epochs` follows from the last zxid.
+    pub(super) is_absent: bool,
 }
 
 fn temporary(name: &str) -> String {
@@ -264,12 +266,17 @@ pub(super) fn read_beside(disk: &mut dyn Disk, last: Zxid, log: Log) -> Result<F
     if log == Log::Own && saved.newest.is_some() && found.current <= found.accepted && found.accepted < of_history {
         // Raising `current` is safe: a log with a record of this epoch also holds the epoch's initial history.
         let epochs = Epochs { accepted: of_history, current: of_history, ..found };
-        return Ok(Found { epochs, is_unsaved: true, is_outdated: true });
+        return Ok(Found { epochs, is_unsaved: true, is_outdated: true, is_absent: false });
     }
     // Choose the file names for error messages: this server's epoch file if it exists, otherwise Apache's files.
     let names = if saved.newest.is_some() { [COPY_NAMES[0]; 2] } else { [ACCEPTED_NAME, CURRENT_NAME] };
     check(&found, last, names, accepted.is_some())?;
-    Ok(Found { epochs: found, is_unsaved: !saved.are_both_sound, is_outdated: false })
+    Ok(Found {
+        epochs: found,
+        is_unsaved: !saved.are_both_sound,
+        is_outdated: false,
+        is_absent: accepted.or(current).is_none(),
+    })
 }
 
 /// Whether the `saved` epochs show that the log is lost. Until the first snapshot exists, the epochs are the only

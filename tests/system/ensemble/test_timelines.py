@@ -7,9 +7,7 @@ import pytest
 from tests.system.admin.backup import KEYS, restored, snapshot
 from tests.system.admin.oracle import add_admin_ports
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, new_epochs, start_in_turn, wait_diverged, write
-from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.servers import Server
 
 full = pytest.mark.full
 # An earlier installation's position, compared with the ensemble's: its further epochs and its writes.

@@ -43,6 +43,19 @@ def write_standalone(ensemble):
     return before, after
 
 
+def check_later_writes_stay(ensemble):
+    """Member 1 writes standalone, and rejoins after the others have elected a leader without those writes."""
+    ensemble[1].extra_lines = []
+    ensemble[1].start()
+    write(ensemble, 1, "later", 20)
+    ensemble.kill(1)
+    ensemble.edit([1], ensemble.ids)
+    ensemble.start([2, 3])
+    ensemble.spawn([1])
+    wait_diverged(ensemble, 1)
+    assert ensemble[1].has_on_disk(b"/later-19", "log.*[0-9a-f]")
+
+
 @pytest.mark.parametrize("others", ["zoo", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.full])])
 def test_a_refused_member_can_rejoin(new_ensemble, others):
     """An Apache leader gives no lineage, so only the epochs show whose data this is."""
@@ -73,6 +86,25 @@ def test_members_that_return_with_their_data_overwrite_nothing(new_ensemble):
     ensemble.spawn([1])
     wait_diverged(ensemble, 1)
     assert ensemble[1].has_on_disk(b"/alone-19", "log.*[0-9a-f]")
+
+
+def test_members_with_an_earlier_copy_truncate_nothing(new_ensemble):
+    """The later standalone writes look like an uncommitted tail of the copy's epoch."""
+    ensemble = new_ensemble(config=QUICK)
+    write_standalone(ensemble)
+    for identity in 2, 3:
+        ensemble.restore(identity, ensemble.back_up(1))
+    check_later_writes_stay(ensemble)
+
+
+@pytest.mark.apache
+@pytest.mark.full
+def test_standalone_writes_to_the_data_of_an_apache_member_stay(new_ensemble):
+    ensemble = new_ensemble(["apache"] * 3, config=QUICK)
+    lose_quorum(ensemble)
+    for identity in ensemble.ids:
+        ensemble.replace(identity, "zoo", keeps_data=True)
+    check_later_writes_stay(ensemble)
 
 
 def test_the_only_voter_needs_no_command(new_ensemble):

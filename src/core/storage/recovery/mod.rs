@@ -46,7 +46,7 @@ use super::log::{LogIndex, Position};
 use super::snapshot::SnapshotReader;
 use super::snapshot::format::{installed_name, installed_zxid, snapshot_name, snapshot_zxid};
 use super::unrepaired::{EpochRepair, SnapshotRepairs, UnrepairedLog};
-use crate::ids::{SessionId, Zxid};
+use crate::ids::{Epoch, SessionId, Zxid};
 use crate::tree::Tree;
 
 /// The result of recovery.
@@ -191,7 +191,11 @@ fn member_epochs(
         let epochs = found.epochs.after_loss(last);
         return Ok((epochs.clone(), Some(EpochRepair::RecordLoss(epochs))));
     }
-    Ok((found.epochs.clone(), found.is_unsaved.then_some(EpochRepair::Rewrite(found.epochs))))
+    // A member saves its epochs before any snapshot. So a standalone server has written this data, after an import or a
+    // restore, and has committed all of it. In epoch 0, the zxids already show that.
+    let was_standalone = found.is_absent && log == epochs::Log::Own && last.epoch() > Epoch(0);
+    let epochs = if was_standalone { Epochs { committed: last, ..found.epochs } } else { found.epochs };
+    Ok((epochs.clone(), found.is_unsaved.then_some(EpochRepair::Rewrite(epochs))))
 }
 
 /// Loads one snapshot without the log. Returns the tree, and the sessions with their timeouts in ms.
