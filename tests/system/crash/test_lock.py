@@ -12,6 +12,7 @@ import pytest
 from tests.system.backup.helpers import backup
 from tests.system.lib.cgroups import WriteThrottle
 from tests.system.lib.client import OK, Client
+from tests.system.lib.damage import data_files
 from tests.system.lib.disks import Promises, claim_fua
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.lib.servers import free_port, spawn_child, zoo_binary
@@ -61,12 +62,24 @@ def start_throttled(start_server, mount, cleanup):
     return start
 
 
+def is_log_idle(server, zxid):
+    """Whether the server has marked `zxid` as durable, and has filled its next segment with zeros."""
+    marker, segments = folders(server)[1] / "log.marker", data_files(server.keys["dataLogDir"], "log.")
+    slots = marker.read_bytes() if marker.exists() else b""
+    if zxid.to_bytes(8) not in (slots[48:56], slots[4096:][48:56]) or len(segments) < 2:
+        return False
+    with segments[-1].open("rb") as file:
+        size = segments[-1].stat().st_size
+        return size > 0 and os.lseek(file.fileno(), 0, os.SEEK_HOLE) == size
+
+
 @contextlib.contextmanager
 def killed_during_write(server, throttle, size):
     """Sends SIGKILL while a log write hangs. The write goes on when the block ends."""
     client = Client(server)
     assert client.create("/old").err == OK
-    # A process that closes a file with dirty pages may wait for them, which would hide the fault.
+    # The throttle must catch only our write. A blocking call or a dirty page would keep the killed process alive.
+    wait_for("the log is idle", lambda: is_log_idle(server, client.last_zxid))
     subprocess.run(["sync", "--file-system", server.keys["dataLogDir"]], check=True)
     with throttle.holding():
         client.push(Op.SET_DATA, set_data_body("/old", b"o" * size, -1))
