@@ -174,6 +174,8 @@ impl LogCore {
             Some(job) => Some(self.remaining_snapshot_pause(job, now)),
             // When the disk is full, writes wait until the purge frees space, so the purge must not pause.
             None if self.space.is_full() => None,
+            // Closing abandons the purge. Its pause would never end, and would delay each read of the last scrub.
+            None if self.is_closing() => None,
             None => self.is_purging().then(|| self.purge.remaining_pause(now)),
         }
     }

@@ -39,6 +39,27 @@ fn a_purged_file_is_durably_renamed_and_then_freed_in_pieces() {
     assert!(!disk.files().contains_key(&purged));
 }
 
+#[test]
+fn an_unfinished_purge_does_not_slow_down_closing() {
+    let mut rig = Rig::new(Options { snapshots_retained: 1, ..options() });
+    let mut done = Vec::new();
+    for _ in 0..2 {
+        rig.append(1);
+        rig.settle();
+        rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(rig.next - 1), given: 0 })));
+    }
+    let has_begun = (0..10_000).any(|_| {
+        rig.core.step(&mut rig.disk);
+        rig.disk.wait(rig.core.has_io_in_flight(), &mut done).expect("no fault");
+        done.drain(..).for_each(|completion| rig.core.complete(completion));
+        rig.core.is_purging()
+    });
+    rig.core.set_time(Instant(1));
+    assert!(has_begun && rig.core.remaining_pause() > Some(std::time::Duration::ZERO));
+    rig.core.handle(Command::Close);
+    assert_eq!(rig.core.remaining_pause(), None);
+}
+
 /// A purge must use the clock to time the pauses between its stages. Counting calls to `step` would not work, because
 /// the log thread calls it nonstop while a frame is being written.
 #[test]
