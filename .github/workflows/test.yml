@@ -1,4 +1,4 @@
-# Runs three groups of tests/run for each change, and the long tests, the applications, the kernels and Miri every night.
+# Runs three groups of tests/run for each change, and the long tests, the applications, the kernels, the advisories and Miri every night.
 name: test
 
 on:
