@@ -12,9 +12,9 @@
 | syncs per thousand writes | fdatasync in the same, and what the server counts itself (mntr) | the same |
 
 A count below the baseline passes. If it is lower by more than the tolerance, the script suggests updating the baseline.
-Instruction counts depend on the compiler, the C library and valgrind. The baseline records their versions, and with
-other versions instructions are shown but not checked. System calls depend on how the kernel wakes threads, so they have
-a wide tolerance.
+Instruction counts depend on the compiler, the C library and valgrind. The baseline records their versions. With other
+versions, the script shows the instructions, and fails because it cannot check them. System calls depend on how the kernel
+wakes threads, so they have a wide tolerance.
 
 `ZOO_SERVER` and `ZOO_COUNTED` name existing binaries of the server and of benches/counted. Otherwise the script builds them.
 
@@ -300,6 +300,8 @@ def main():
         sys.exit(f"not counted any more: {', '.join(missing)}")
     if failed:
         sys.exit(f"more than the baseline allows: {', '.join(failed)}")
+    if not same_tools:
+        sys.exit("the instructions are not checked, because the tools differ: use the baseline's, or run benches/counts --update")
     print(f"{len(counts)} counts within the tolerance")
 
 

@@ -69,7 +69,8 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 45
     container:
-      image: rust:1.95-bookworm
+      # The tools of benches/counts.baseline.
+      image: rust:1.95.0-bookworm
       # The default filter forbids turning off the randomization of addresses.
       options: --security-opt seccomp=unconfined
     steps:
