@@ -59,9 +59,14 @@ fn a_pass_keeps_no_old_path_and_no_old_data() {
     tree.apply(&header(OpCode::CREATE, 10_000), &full, &mut Vec::new());
     assert_eq!((tree.view().nearly_full().count(), finish_pass(&mut tree)), (1, 0));
     delete_families(&mut tree, 500);
-    // With these clones, the allocator cannot reuse the old addresses.
-    let _originals: Vec<_> = tree.view().iter().map(|znode| (znode.path.clone(), znode.data.clone())).collect();
+    // With these clones, the allocator cannot reuse the old addresses. The parent of a built-in znode has its own copy
+    // of that path.
+    let children = tree.view().iter().flat_map(|znode| znode.children.iter().map(|child| child.0.clone()));
+    let paths: Vec<_> = tree.view().iter().map(|znode| znode.path.clone()).chain(children).collect();
+    let data: Vec<_> = tree.view().iter().filter_map(|znode| znode.data.clone()).collect();
+    let held = paths.iter().map(|path| path.as_ptr()).chain(data.iter().map(|data| data.as_ptr())).collect();
     let (old, digest) = (addresses(tree.view()), tree.view().digest());
+    assert!(old.is_subset(&held), "the allocator could reuse an old address");
     finish_pass(&mut tree);
     let new = addresses(tree.view());
     assert!(new.is_disjoint(&old));
