@@ -169,7 +169,8 @@ def test_metrics_keep_their_names_and_types(new_earlier_ensemble, tmp_path):
     before = names_for_monitoring(ensemble)
     for member in ensemble.members.values():
         member.binary = None
-    assert len(before) > 100 and before - names_for_monitoring(ensemble) == set()
+    # No release has shown these texts on a healthy server. admin/test_waiting.py checks them on a waiting one.
+    assert len(before) > 100 and before - names_for_monitoring(ensemble) == {"zk_health_state", "zk_trust_state"}
 
 
 def test_keys_are_still_documented():
