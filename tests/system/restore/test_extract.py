@@ -94,8 +94,8 @@ def test_changed_subtree(site):
     for path in "/app", "/app/data", "/app/acl", "/app/same", "/app/gone":
         assert client.create(path, b"then").err == OK
     then, point = znodes(client), mark(server, client)
-    assert client.set("/app/data", b"now").err == client.delete("/app/gone") == client.create("/app/new").err == OK
     assert client.ask(Op.SET_ACL, set_acl_body("/app/acl", [*OPEN, (READ, "ip", "10.0.0.1")], -1)).err == OK
+    assert client.set("/app/data", b"now").err == client.delete("/app/gone") == client.create("/app/new").err == OK
     now = znodes(client)
     succeeds(*command("/app", *point, "--only-missing"))
     assert contents(znodes(client)) == contents(then) | contents(now)
@@ -269,14 +269,25 @@ def test_newer_data_stays(site):
     assert contents(znodes(client)) == then | {"/app/lock": now["/app/lock"]}
 
 
-def test_data_from_after_a_deletion_stays_despite_an_earlier_set(site):
+def test_changes_from_after_a_deletion_stay_despite_earlier_ones(site):
+    """Each znode has its data, its ACL or neither changed before the deletion, and again after it"""
     server, client, command = site
-    assert client.create("/app", b"then").err == client.create("/app/gone").err == OK
-    point = mark(server, client)
-    assert client.set("/app", b"routine").err == client.delete("/app/gone") == client.set("/app", b"now").err == OK
+    changes = {
+        "data": lambda path, step: client.set(path, bytes([step])).err,
+        "acl": lambda path, step: client.ask(Op.SET_ACL, set_acl_body(path, [*OPEN, (READ, "ip", f"10.0.0.{step}")], -1)).err,
+        "none": lambda path, step: OK,
+    }
+    cases = {f"/app/{before}-{after}": (changes[before], changes[after]) for before in changes for after in changes}
+    assert {client.create(path, b"then").err for path in ("/app", "/app/gone", *cases)} == {OK}
+    then, point = contents(znodes(client)), mark(server, client)
+    assert {before(path, 1) for path, (before, _) in cases.items()} == {OK}
+    assert client.delete("/app/gone") == OK
+    assert {after(path, 2) for path, (_, after) in cases.items()} == {OK}
+    newer = {path: it for path, it in contents(znodes(client)).items() if path in cases and not path.endswith("-none")}
     mark(server, client)
-    fails(1, "1 conflict could not", *command("/app", *point))
-    assert (client.get("/app").data, client.children("/app")) == (b"now", ["gone"])
+    for _ in range(2):
+        fails(1, "6 conflicts could not", *command("/app", *point))
+        assert contents(znodes(client)) == then | newer
 
 
 def test_a_wrong_set_is_undone(site):

@@ -6,6 +6,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{ArchiveError, Store, Timeline};
 use zoo_core::tree::{View, Znode};
 use zoo_core::wire::txn::{Txn, TxnRecord};
+use zoo_runtime::client::Stat;
 
 use crate::cli::backup::common::operations;
 use crate::common::copy::is_within;
@@ -24,6 +25,8 @@ pub(super) enum Mistake {
 pub(super) struct Later<'a> {
     pub(super) mistake: Option<Mistake>,
     first_deletion: Option<Zxid>,
+    /// The ACL versions at the first deletion, where they differ from the target's. A stat has no zxid for its ACL.
+    aversions: HashMap<&'a str, i32>,
     /// Clients draw numbers after the target too, even during a recursive delete.
     counters: HashMap<&'a str, i32>,
 }
@@ -74,17 +77,20 @@ impl<'a> Later<'a> {
             Txn::SetData { path, .. } | Txn::SetAcl { path, .. } => (path, Mistake::Update),
             _ => return,
         };
-        if is_within(top, path) && archived.znode(path).is_some_and(|it| !it.is_ephemeral()) {
-            self.mistake.get_or_insert(mistake);
-            if mistake == Mistake::Deletion {
-                self.first_deletion.get_or_insert(zxid);
-            }
+        let znode = is_within(top, path).then(|| archived.znode(path)).flatten();
+        let Some(znode) = znode.filter(|it| !it.is_ephemeral()) else { return };
+        self.mistake.get_or_insert(mistake);
+        match (txn, self.first_deletion) {
+            (Txn::Delete { .. }, None) => self.first_deletion = Some(zxid),
+            (Txn::SetAcl { version, .. }, None) => _ = self.aversions.insert(znode.path(), *version),
+            _ => {}
         }
     }
 
-    /// Whether data that was written at `zxid` is newer than a deletion. The application has then gone on with it.
-    pub(super) fn follows_deletion(&self, zxid: Zxid) -> bool {
-        self.first_deletion.is_some_and(|deletion| deletion < zxid)
+    /// Whether the znode's live data or ACL is newer than a deletion. The application has then gone on with it.
+    pub(super) fn follows_deletion(&self, path: &str, then: &Stat, live: &Stat) -> bool {
+        let aversion = self.aversions.get(path).copied().unwrap_or(then.aversion);
+        self.first_deletion.is_some_and(|deletion| deletion < live.mzxid || live.aversion != aversion)
     }
 
     /// The lowest number that no sequential child at the znode's path has had, as far as the archive knows.

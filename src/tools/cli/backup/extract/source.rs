@@ -14,7 +14,7 @@ pub(super) enum Reset {
     Skip,
     /// None. Each is a conflict.
     Nothing,
-    /// Those that have not been created again, and whose data is not newer than a deletion.
+    /// Those that have not been created again, and whose data and ACL are not newer than a deletion.
     Originals,
     /// All but the ephemeral ones.
     All,
@@ -81,7 +81,7 @@ impl<'a> Source<'a> {
             (Conflict::Unreadable, Some(live)) if has_its_acl && live.mzxid == then.mzxid => Decision::Keep,
             (Conflict::Masked, _) if has_its_acl || self.reset != Reset::All => Decision::Keep,
             _ if self.reset == Reset::All => Decision::Overwrite,
-            (_, Some(live)) if self.reset == Reset::Originals && !self.later.follows_deletion(live.mzxid) => {
+            (_, Some(live)) if self.reset == Reset::Originals && !self.later.follows_deletion(path, &then, live) => {
                 Decision::Overwrite
             }
             (Conflict::Differs(_), _) => Decision::Report(Conflict::Differs(match original {
