@@ -76,7 +76,6 @@ const NOT_BUILT: &[&str] = &[
     "clientCnxnSocket",
     "controllerPort",
     "kerberos.canonicalizeHostNames",
-    "observer.syncEnabled",
     "requireKerberosConfig",
     "sasl.client",
     "sasl.client.canonicalize.hostname",
@@ -85,7 +84,6 @@ const NOT_BUILT: &[&str] = &[
     "server.principal",
     "snapshot.compression.method",
     "ssl.handshakeDetectionTimeoutMillis",
-    "syncEnabled",
 ];
 
 /// Keys that are safe to ignore, each group with the reason.
@@ -139,6 +137,7 @@ const EXPLAINED: &[(&[&str], &str)] = &[
         &["observer.election.DelayMs", "observer.reconnectDelayMs"],
         "an observer rejoins at once, and backs off after failures",
     ),
+    (&["observer.syncEnabled", "syncEnabled"], "an observer always writes a log and snapshots, as a voter does"),
     (&["observerMaster.sizeLimit"], "an observer master relays the leader's stream, and keeps no transactions for it"),
     (
         &[

@@ -266,7 +266,8 @@ fn out_of_range_values_are_adjusted_as_in_apache() {
 fn ignored_keys_are_reported_once() {
     let config = with(
         "syncEnabled=false\nobserverMasterPort=9090\nleaderServes=yes\ncommitLogCount=5\nflushDelay=1\n\
-         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\ncontrollerPort=7000",
+         snapcount=5\nnoSuchKey=1\nfips-mode=true\nforceSync=no\nsslQuorum=true\ncontrollerPort=7000\n\
+         client.secure=false",
     )
     .load()
     .unwrap();
@@ -279,6 +280,7 @@ fn ignored_keys_are_reported_once() {
             "ignored, this server does not provide this protection: fips-mode",
             "ignored, not supported yet: controllerPort",
             "ignored on a standalone server: commitLogCount, leaderServes, observerMasterPort, sslQuorum",
+            "zoo.cfg:3: syncEnabled: ignored, an observer always writes a log and snapshots, as a voter does",
             "ignored, does not apply to this server: flushDelay",
             "zoo.cfg:8: snapcount: ignored, unknown key; did you mean snapCount?",
             "ignored, unknown key: noSuchKey",
