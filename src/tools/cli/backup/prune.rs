@@ -95,7 +95,9 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     if count == 0 && args.keep.is_some() {
         print_text("No later snapshot is proven to be that old. To remove more, name a time with --before.\n");
     } else if count == 0 {
-        print_text("Only what precedes a snapshot can go. `zoo-server backup create` adds one.\n");
+        print_text(
+            "Only what precedes a snapshot can go. `zoo-server backup create` adds one if the server has a newer one.\n",
+        );
     }
     if args.keep.is_some() {
         shorten_period(store, &timeline, Period::of(args.keep), args.dry_run)?;
