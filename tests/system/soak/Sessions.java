@@ -14,6 +14,7 @@ import java.util.concurrent.TimeUnit;
 import org.apache.curator.framework.CuratorFramework;
 import org.apache.curator.framework.CuratorFrameworkFactory;
 import org.apache.curator.framework.recipes.locks.InterProcessMutex;
+import org.apache.curator.framework.recipes.locks.StandardLockInternalsDriver;
 import org.apache.curator.retry.RetryNTimes;
 import org.apache.zookeeper.AddWatchMode;
 import org.apache.zookeeper.CreateMode;
@@ -185,9 +186,24 @@ public class Sessions extends Thread implements Watcher {
         }
     }
 
+    /**
+     * If Curator 5.4 loses the connection in two attempts to create the lock's znode, it returns null in place of a path. Its
+     * search for the first attempt's znode shares the retry loop, and marks it as complete.
+     */
+    static class Driver extends StandardLockInternalsDriver {
+        @Override
+        public String createsTheLock(CuratorFramework client, String path, byte[] data) throws Exception {
+            String node = super.createsTheLock(client, path, data);
+            if (node == null) {
+                throw new KeeperException.ConnectionLossException();
+            }
+            return node;
+        }
+    }
+
     static class Mutex extends InterProcessMutex {
         Mutex(CuratorFramework client, String path) {
-            super(client, path);
+            super(client, path, new Driver());
         }
 
         String node() {
