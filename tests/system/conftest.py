@@ -27,6 +27,7 @@ from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import mounted, temporary_folder
 from tests.system.lib.ensemble import Ensemble, namespaces_permitted, resets_permitted
 from tests.system.lib.servers import Server, zoo_binary
+from tests.system.lib.volume import volume
 
 # --- needs ---------------------------------------------------------------------------------------------
 
@@ -60,6 +61,11 @@ def mounts(kind):
             return True
 
     return probe
+
+
+def has_volumes():
+    with volume(16):
+        return True
 
 
 def has_cgroups():
@@ -106,6 +112,7 @@ NEEDS = {
     "mounts": Need(mounts("tmpfs"), "allow mounts", False, ("root",)),
     "ext4": Need(mounts("ext4"), "allow loop devices", False, ("mounts", "e2fsprogs")),
     "btrfs": Need(mounts("btrfs"), "allow loop devices, on a kernel with btrfs", False, ("mounts", "btrfs_progs")),
+    "volume": Need(has_volumes, "provide /dev/fuse, and make /sys writable", False, ("ext4",)),
     "tracing": Need(tracing.is_available, "use Linux 6.4 or later, with tracefs", False, ("ext4",)),
     "namespaces": Need(lambda: namespaces_permitted() is None, "allow network namespaces", False, ("root", "iproute2")),
     "tun": Need(lambda: os.access(router.TUN, os.W_OK), f"provide {router.TUN}", False, ("namespaces",)),
@@ -302,6 +309,12 @@ def temp_folder(cleanup):
 def mount(cleanup):
     """Mounts file systems: `mount("ext4", megabytes=160)` returns a folder."""
     return lambda *arguments, **options: cleanup.enter_context(mounted(*arguments, **options))
+
+
+@pytest.fixture
+def new_volume(cleanup):
+    """Creates emulated cloud volumes: `new_volume(512)` returns a `Volume` of that many MiB. Mark the test with `volume`."""
+    return lambda megabytes: cleanup.enter_context(volume(megabytes))
 
 
 @pytest.fixture
