@@ -11,8 +11,7 @@ Installs fio if it is missing (tests/system/lib/setup --bench) and builds the be
 *Log efficiency* is our durable frames per second divided by fio's durable writes per second. Both write one block of
 the same length at a time, to previously written blocks. fio uses its faster method (write and fdatasync, or DSYNC). Our
 figure covers the production log core and ring: building the batch, merging, CRCs, the O_DIRECT write and the sync. The
-target is at least 0.9. "as it runs" is the same measurement with 64 MiB segments that are preallocated and prepared
-during the load.
+target is at least 0.9.
 
 Both run with real-time priority if that is allowed. Otherwise, on a busy machine, a thread that waits for the disk gets
 its core back milliseconds late. Each round runs every measurement once. The result compares the medians, and the spread
@@ -205,7 +204,7 @@ def methods(bench, rounds):
 
 
 def efficiency(bench, rounds):
-    names = ("fdatasync", "dsync", "ours", "lone", "as it runs")
+    names = ("fdatasync", "dsync", "ours", "lone")
     rates = {size: {name: [] for name in names} for size in SIZES}
     times = {size: {name: [] for name in names} for size in SIZES}
     form = None
@@ -227,7 +226,6 @@ def efficiency(bench, rounds):
             form = ours("ours", *prepared)
             note("dsync", *bench.written("dsync", size))
             ours("lone", *prepared, "--ahead", 0)
-            ours("as it runs")
     rows, short = [], []
     busy = os.getloadavg()[0] > os.cpu_count()
     for size in SIZES:
@@ -246,14 +244,14 @@ def efficiency(bench, rounds):
                 name_of(size),
                 *(f"{middle(of[name]):,.0f} /s" for name in names[:3]),
                 f"{ratio('ours'):.2f}{spread}",
-                *(f"{value:.2f}" for value in (by_times, ratio("lone"), ratio("as it runs"))),
+                *(f"{value:.2f}" for value in (by_times, ratio("lone"))),
             ]
         )
         if (by_times if busy else ratio("ours")) < TARGET:
             short.append(name_of(size))
     bench.show(
         "Log efficiency: our durable appends divided by fio's",
-        ["Frame", "fio: write, fdatasync", "fio: DSYNC", "Ours", "Ratio", "By median times", "A lone writer", "As it runs"],
+        ["Frame", "fio: write, fdatasync", "fio: DSYNC", "Ours", "Ratio", "By median times", "A lone writer"],
         rows,
     )
     print(f"The log writes with {form}." + (" The machine is busy: the target applies to the median times." if busy else ""))
