@@ -1,13 +1,13 @@
 """Compares zoo-server with Apache ZooKeeper and etcd on this machine, and writes one HTML report.
 
-    benches/compare/run                          all parts; about 80 minutes
+    benches/compare/run                          all parts; about 100 minutes
     benches/compare/run --folder /mnt/nvme/b     with all data on that disk, which needs 25 GiB
     benches/compare/run --only large             runs one part, and keeps the last results of the others
-    benches/compare/run --quick                  a smoke test of 5 minutes, whose figures mean nothing
+    benches/compare/run --quick                  a smoke test of 6 minutes, whose figures mean nothing
 
 It installs and builds what is missing. It runs the etcd on PATH, or else Debian's. The report is target/compare/report.html.
 The exit code is 1 if something could not be measured; the report then says what. Only root can measure the pause after a
-dead machine.
+dead machine, and the capped volume.
 """
 
 import argparse
@@ -55,7 +55,10 @@ def parse():
     parser.add_argument("--seconds", type=positive(int), help="of every measurement (default: up to 30, by workload)")
     parser.add_argument("--keys", type=positive(int), default=1_000_000, help="the number of znodes (default: a million)")
     parser.add_argument(
-        "--only", action="append", choices=PARTS, help="one server, three, large values, CPU time or the log; may be repeated"
+        "--only",
+        action="append",
+        choices=PARTS,
+        help="one server, three, large values, a capped volume, CPU time or the log; may be repeated",
     )
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument(
@@ -63,8 +66,14 @@ def parse():
         action="store_true",
         help=f"skip the packages and the server's build. ZOO_SERVER, {' and '.join(BENCHES.values())} may name binaries",
     )
-    parser.add_argument("--readme", action="store_true", help="measure nothing, but write the last results to both README files")
+    parser.add_argument(
+        "--readme",
+        action="store_true",
+        help="measure nothing, but write the last results to both README files; with `--only capped`, only that section",
+    )
     options = parser.parse_args()
+    if options.readme and options.only not in (None, ["capped"]):
+        parser.error("--readme writes all parts, or only the part `capped`")
     if options.quick:
         vars(options).update(rounds=1, seconds=2, keys=10_000)
     return options
@@ -88,20 +97,21 @@ def saved_parts(folder):
     return {name: json.loads(file.read_text()) for name in PARTS if (file := folder / f"{name}.json").exists()}
 
 
-def write_readmes():
+def write_readmes(names):
     parts = saved_parts(OUT)
-    if lacking := [name for name in PARTS if name not in parts or not parts[name]["is_finished"]]:
-        sys.exit(f"benches/compare/run: --readme needs the results of all parts; first run with --only {' --only '.join(lacking)}")
-    Report(parts).write_readmes()
+    if lacking := [name for name in names if name not in parts or not parts[name]["is_finished"]]:
+        sys.exit(f"benches/compare/run: --readme lacks results; first run with --only {' --only '.join(lacking)}")
+    Report({name: parts[name] for name in names}).write_readmes()
 
 
 def prepare(options):
     check_machine(options.folder)
-    set_up(not options.no_set_up, BENCHES)
+    benches = {bench: variable for bench, variable in BENCHES.items() if bench != "log" or "fio" in (options.only or PARTS)}
+    set_up(not options.no_set_up, benches)
     for program in (server_binary(), ETCD):
         if not os.access(program, os.X_OK):
             sys.exit(f"benches/compare/run: cannot run {program}; omit --no-set-up, and unset ZOO_SERVER")
-    for bench, variable in BENCHES.items():
+    for bench, variable in benches.items():
         os.environ[variable] = bench_binary(bench, variable)
     os.environ |= {"ZOO_TEST_TMP": options.folder, "ZOO_APACHE_CP": fetch(NEWEST).class_path}
 
@@ -109,7 +119,7 @@ def prepare(options):
 def main():
     options = parse()
     if options.readme:
-        return write_readmes()
+        return write_readmes(options.only or PARTS)
     prepare(options)
     # A smoke test must not replace real results.
     out = OUT / "quick" if options.quick else OUT

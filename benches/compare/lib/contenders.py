@@ -74,12 +74,12 @@ class Contender:
 
 
 class ZooKeeper(Contender):
-    """Apache's server or ours: `kind` is "apache" or "zoo"."""
+    """Apache's server or ours: `kind` is "apache" or "zoo". Only a single server can have a `data_folder`."""
 
-    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None):
+    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None, data_folder=None):
         super().__init__(count, keys, data, [server_binary(), "bench"])
         if count == 1:
-            self.servers = One(kind, config)
+            self.servers = One(kind, (config or {}) | ({"dataDir": str(data_folder)} if data_folder else {}))
             self.members = [self.servers.server]
         else:
             self.servers = Three(kind, config=config, network=network)
@@ -140,9 +140,10 @@ class ZooKeeper(Contender):
 
 
 class Etcd(Contender):
-    def __init__(self, count, keys, data=DATA_BYTES, network="loopback"):
+    def __init__(self, count, keys, data=DATA_BYTES, network="loopback", data_folder=None):
         super().__init__(count, keys, data, [bench_binary("etcd", "ZOO_ETCD_BENCH")])
         self.folder = tempfile.mkdtemp(prefix="etcd-", dir=os.environ["ZOO_TEST_TMP"])
+        self.data_folder = data_folder or self.folder
         self.network, self.processes = NETWORKS[network](self.ids), {}
         try:
             for identity in self.ids:
@@ -164,7 +165,7 @@ class Etcd(Contender):
         # etcd keeps all old values. This quota holds those of one part, so no measurement pays for a compaction.
         options = {
             "name": identity,
-            "data-dir": os.path.join(self.folder, str(identity)),
+            "data-dir": os.path.join(self.data_folder, str(identity)),
             "initial-cluster": cluster,
             "listen-client-urls": clients,
             "advertise-client-urls": clients,

@@ -85,16 +85,16 @@ def _java():
         return "?"
 
 
-def in_words(machine, with_load=True):
+def in_words(machine, with_load=True, with_disk=True):
     """Returns the same facts as a sentence."""
     disk = machine["disk"]
     virtual = "a virtual machine" if machine["virtual"] not in ("no", "none") else "a machine"
     ahead = "; servers and load with real-time priority" if machine["is_ahead_of_others"] else ""
     etcd = f"{machine['etcd']}; " if machine["etcd"] else ""
     load = f"; load average {machine['load_average_at_start']:.1f} before the first measurement" * with_load
+    storage = f"a disk with {disk['file_system']} (scheduler {disk['scheduler']}, cache {disk['write_cache']}), " * with_disk
     return (
         f"{virtual} with {machine['cores']} cores ({machine['processor']}), {machine['memory_gib']:.0f} GiB, "
-        f"a disk with {disk['file_system']} (scheduler {disk['scheduler']}, cache {disk['write_cache']}), Linux "
-        f"{machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {etcd}{machine['zoo-server']} "
+        f"{storage}Linux {machine['kernel']}; Apache ZooKeeper {machine['apache']} on {machine['java']}; {etcd}{machine['zoo-server']} "
         f"({machine['commit']}, {machine['rustc']}){load}{ahead}"
     )

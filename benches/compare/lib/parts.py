@@ -10,14 +10,15 @@ from contextlib import ExitStack, closing, contextmanager
 from functools import partial
 from pathlib import Path
 
-from benches.compare.lib import threads
+from benches.compare.lib import capped, threads
 from benches.compare.lib import workloads as work
 from benches.compare.lib.contenders import Etcd, ZooKeeper, divide_cores
 from benches.compare.lib.failover import CRASH, DEAD_MACHINE, pause_after
 from benches.compare.lib.load import Failed
-from benches.compare.lib.report import APACHE, EPOLL, ETCD, OURS, SIDES
+from benches.compare.lib.report import APACHE, CAPPED_SIDES, EPOLL, ETCD, OURS, SIDES
 from benches.compare.lib.sides import ROOT, in_turns, wait_quiet
 from tests.system.lib.ensemble import namespaces_permitted
+from tests.system.lib.volume import volume
 
 CONTENDERS = {
     OURS: partial(ZooKeeper, "zoo"),
@@ -27,6 +28,8 @@ CONTENDERS = {
 }
 # The JVM needs 30 to 45 s of load to compile Apache's code.
 JVM_WARM_UP_SECONDS = 45
+# Enough for large values on the capped volume, where Apache waits for the disk and not for its code.
+JVM_SHORT_WARM_UP_SECONDS = 8
 WARM_UP_SECONDS = 2
 # For one measurement. Apache keeps every write on the disk of each server, and etcd keeps it twice.
 LARGE_WRITES_MAX = 20_000
@@ -96,10 +99,10 @@ class Part:
         except Failed as failure:
             return self.miss(f"{workload.name}, {side}: {failure}")
 
-    def warm_apache(self, workloads):
+    def warm_apache(self, workloads, seconds=JVM_WARM_UP_SECONDS):
         self.say(f"{APACHE} warms up")
         for workload in [] if self.options.quick else reversed(workloads):
-            self.load(APACHE, workload, JVM_WARM_UP_SECONDS / len(workloads))
+            self.load(APACHE, workload, seconds / len(workloads))
 
     def measure(self, side, workload, seconds, warm_up=WARM_UP_SECONDS):
         if result := self.load(side, workload, seconds, 0 if self.options.quick else warm_up):
@@ -145,6 +148,37 @@ def large_values(part):
                 part.measure(side, work.LARGE_WRITES, min(part.seconds(work.LARGE_WRITES), seconds_max), warm_up=0)
 
 
+def capped_turn(part, side, data, workloads):
+    """Starts a new server on a new volume. The caps apply only during the measurements."""
+    keys = max(1, min(capped.KEYS_MAX, part.options.keys * work.DATA_BYTES // data))
+    with volume(capped.VOLUME_MIB) as disk, part.servers([side], 1, keys, data=data, data_folder=disk.folder):
+        if side == APACHE and data == work.DATA_BYTES:
+            part.warm_apache(workloads)
+        elif side == APACHE:
+            part.warm_apache([work.SMALL_VALUES], JVM_SHORT_WARM_UP_SECONDS)
+        elif data == work.DATA_BYTES:
+            # The first small commits make our server fill its first segments with zeros, all at once. Later ones follow the load.
+            part.load(side, work.LONE_WRITE, WARM_UP_SECONDS)
+        for workload in workloads:
+            try:
+                figures = capped.measure(partial(part.quiet, side), disk, part.results["caps"], workload, part.seconds(workload))
+            except Failed as failure:
+                part.miss(f"{workload.name}, {side}: {failure}")
+            else:
+                part.say(f"{workload.name}, {side}: {figures['per_second']:,.0f} /s, {figures['bytes']:,.0f} disk bytes per write")
+                part.note("capped", workload.name, side, figures)
+
+
+def capped_volume(part):
+    part.results["caps"] = capped.caps()
+    part.say(capped.in_words(part.results["caps"]))
+    if os.geteuid() != 0:
+        return part.miss("the capped volume, which needs root")
+    for data, workloads in work.CAPPED.items():
+        for side in in_turns(CAPPED_SIDES, part.options.rounds):
+            capped_turn(part, side, data, workloads)
+
+
 def thread_costs(part):
     _, (cores,) = divide_cores(1)
     for shards in in_turns(threads.SHARD_COUNTS, part.options.rounds):
@@ -163,4 +197,4 @@ def fio(part):
     part.results["fio"] = json.loads(result.read_text())["tables"]
 
 
-PARTS = {"one": one_server, "three": three_servers, "large": large_values, "threads": thread_costs, "fio": fio}
+PARTS = {"one": one_server, "three": three_servers, "large": large_values, "capped": capped_volume, "threads": thread_costs, "fio": fio}

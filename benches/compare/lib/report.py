@@ -3,7 +3,7 @@
 import statistics
 from pathlib import Path
 
-from benches.compare.lib import machine, plot, threads
+from benches.compare.lib import capped, machine, plot, threads
 from benches.compare.lib import workloads as work
 from benches.compare.lib.figures import markdown, number, only_median, spread
 from benches.compare.lib.sides import HEAP
@@ -11,9 +11,11 @@ from tests.system import ROOT
 
 OURS, EPOLL, APACHE, ETCD = SIDES = ("zoo-server", "zoo-server on epoll", "Apache ZooKeeper", "etcd")
 BEGIN, END = "<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
+CAPPED_SIDES = (OURS, APACHE, ETCD)
+CAPPED_BEGIN = "<!-- benches/compare/run --readme --only capped writes this -->"
 HEADLINES = [work.LONE_WRITE, work.READS, work.PIPELINED_READS, work.PIPELINED_WRITES, work.PIPELINED_WRITES_THREE]
 GARBAGE = f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
-LEGEND = f"A cell has the median of the rounds, then the lowest and the highest. {GARBAGE}"
+LEGEND = "A cell has the median of the rounds, then the lowest and the highest."
 CHART = "src/guide/images/throughput.svg"
 MISSING = "not measured"
 
@@ -53,10 +55,16 @@ def conditions(part):
     options = part["options"]
     length = f", with {options['seconds']} s for each measurement" if options["seconds"] else ""
     warning = " This is a smoke test, whose figures mean nothing." * options["quick"]
-    return (
-        f"Measured on {machine.in_words(part['machine'], with_load=False)}. The usual tree has {options['keys']:,} znodes of "
-        f"{work.DATA_BYTES} bytes. Rounds: {options['rounds']}{length}.{warning}"
+    facts = machine.in_words(part["machine"], with_load=False, with_disk="caps" not in part)
+    setting = (
+        capped.in_words(part["caps"]) if "caps" in part else f"The usual tree has {options['keys']:,} znodes of {work.DATA_BYTES} bytes."
     )
+    return f"Measured on {facts}. {setting} Rounds: {options['rounds']}{length}.{warning}"
+
+
+def replace_section(page, begin, text):
+    before, rest = Path(ROOT, page).read_text().split(begin)
+    Path(ROOT, page).write_text(f"{before}{begin}\n\n{text}\n\n{rest[rest.index(END) :]}")
 
 
 class Report:
@@ -65,7 +73,7 @@ class Report:
         self.parts = parts
         self.results = {
             table: {row: of for part in parts.values() for row, of in part.get(table, {}).items()}
-            for table in ("workloads", "memory", "pauses", "threads")
+            for table in ("workloads", "memory", "pauses", "threads", "capped")
         }
 
     def about(self):
@@ -75,15 +83,17 @@ class Report:
             runs.setdefault(conditions(part), []).append(f"{name} ({part['machine']['load_average_at_start']:.1f})")
             missing += part["missing"] + [f"the rest of the part “{name}”"] * (not part["is_finished"])
         described = [f"{text} Parts, with the load average before their run: {', '.join(names)}." for text, names in runs.items()]
-        return [*described, LEGEND, *(f"Not measured: {what}." for what in missing)]
+        legend = f"{LEGEND} {GARBAGE}" if self.results["memory"] else LEGEND
+        return [*described, legend, *(f"Not measured: {what}." for what in missing)]
 
-    def workloads(self):
+    def by_workload(self, table, sides, figures):
+        """Returns the header and the rows."""
         rows = [
-            ["" if side != OURS else f"**{name}**", side, *(cell(of.get(side), *figure) for figure in FIGURES.values())]
-            for name, of in self.results["workloads"].items()
-            for side in SIDES
+            ["" if side != OURS else f"**{name}**", side, *(cell(of.get(side), *figure) for figure in figures.values())]
+            for name, of in self.results[table].items()
+            for side in sides
         ]
-        return "Throughput and latency", ["Workload", "Server", *FIGURES], rows
+        return ["Workload", "Server", *figures], rows
 
     def others(self, form=spread):
         rows = [
@@ -95,7 +105,9 @@ class Report:
 
     def tables(self):
         fio = self.parts.get("fio", {}).get("fio", [])
-        return [table for table in (self.workloads(), self.others(), *threads.tables(self.results["threads"]), *fio) if table[2]]
+        workloads = "Throughput and latency", *self.by_workload("workloads", SIDES, FIGURES)
+        volume = "One server on a capped volume", *self.by_workload("capped", CAPPED_SIDES, capped.FIGURES)
+        return [table for table in (workloads, self.others(), volume, *threads.tables(self.results["threads"]), *fio) if table[2]]
 
     def runs(self, name):
         of = self.results["workloads"][name]
@@ -149,7 +161,12 @@ class Report:
         return f"![Operations per second, as bars]({CHART})\n\n{table}\n\n{GARBAGE}"
 
     def write_readmes(self):
-        for page, text in (("README.md", self.headlines()), ("benches/README.md", self.text())):
-            before, rest = Path(ROOT, page).read_text().split(BEGIN)
-            Path(ROOT, page).write_text(f"{before}{BEGIN}\n\n{text}\n\n{rest[rest.index(END) :]}")
-        Path(ROOT, CHART).write_text(self.chart() + "\n")
+        """The part `capped` has a section of its own, so it can be published without the others."""
+        others = dict(self.parts)
+        if volume := others.pop("capped", None):
+            replace_section("benches/README.md", CAPPED_BEGIN, Report({"capped": volume}).text())
+        if others:
+            report = Report(others)
+            replace_section("README.md", BEGIN, report.headlines())
+            replace_section("benches/README.md", BEGIN, report.text())
+            Path(ROOT, CHART).write_text(report.chart() + "\n")

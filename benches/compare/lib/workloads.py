@@ -44,6 +44,16 @@ LARGE_WRITES = Workload("Three servers, writes of 100 KB, 16 × 4", "set", clien
 # A warm-up with large writes would fill the disk.
 SMALL_VALUES = Workload("Small values", "mix", clients(16, 4) | {"write_percent": 50, "data": DATA_BYTES, "root": "/small"})
 
+# The workloads of the capped volume, by the size of their values. Each writes enough for one of our snapshots or segments.
+CAPPED = {
+    DATA_BYTES: [
+        Workload("One write of 100 bytes at a time", "set", clients(1), seconds=25),
+        Workload("Writes of 100 bytes, 32 × 32", "set", clients(32, 32), seconds=15),
+    ],
+    10_000: [Workload("Writes of 10 KB, 16 × 16", "set", clients(16, 16), seconds=30)],
+    LARGE_BYTES: [Workload("Writes of 100 KB, 16 × 4", "set", clients(16, 4), seconds=30)],
+}
+
 ONE_SERVER = [LONE_WRITE, PACED_WRITE, LOCK, READS, MANY_READERS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES, MIXED]
 THREE_SERVERS = [LONE_WRITE_THREE, PIPELINED_WRITES_THREE]
 FIXED_RATES = {workload.name: workload.rate for workload in ONE_SERVER if workload.rate}
