@@ -21,8 +21,6 @@ x-member: &member
 
 x-environment: &environment
   ZOO_SERVERS: server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181
-  # The image's default of 0 never deletes old snapshots and logs.
-  ZOO_AUTOPURGE_PURGEINTERVAL: 1
 
 services:
   zoo1:

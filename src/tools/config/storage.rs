@@ -85,12 +85,16 @@ fn snapshots_retained(settings: &mut Settings) -> Result<usize, ConfigError> {
     if count < RETAINED_MIN {
         settings.adjusted(&setting, "must be at least 3, using 3");
     }
-    let interval = settings.text(PURGE_INTERVAL).map(|setting| {
-        parse_interval(&setting.value, HOUR_MS).ok_or_else(|| {
-            setting.is_not("an interval", "use hours, or a number with s, m, h or d; 0 turns purging off")
-        })
-    });
-    Ok(if interval.transpose()?.is_none_or(|ms| ms > 0) { count.max(RETAINED_MIN) as usize } else { 0 })
+    if let Some(setting) = settings.text(PURGE_INTERVAL) {
+        let advice = "use hours, or a number with s, m, h or d; 0 turns purging off";
+        if parse_interval(&setting.value, HOUR_MS).ok_or_else(|| setting.is_not("an interval", advice))? <= 0 {
+            let text = "turns purging off, and this log grows faster than Apache's: a write that arrives alone takes 4 KiB, \
+                        so one write per second takes 340 MiB a day; remove the key, or run `zoo-server purge` regularly";
+            settings.notice(NoticeKind::Different, &setting, text);
+            return Ok(0);
+        }
+    }
+    Ok(count.max(RETAINED_MIN) as usize)
 }
 
 fn scrub_interval(setting: &Setting) -> Result<Option<Duration>, ConfigError> {
@@ -116,7 +120,7 @@ fn segment_bytes(settings: &mut Settings) -> u64 {
     let kib = wanted.clamp(KIB_MIN, KIB_MAX);
     if kib != wanted {
         let setting = settings.get(key);
-        let used = if kib == KIB_MAX { "the largest, 1 GiB" } else { "the smallest, which holds the longest record" };
+        let used = if kib == KIB_MAX { "the largest, 1 GiB" } else { "the smallest, about 8 MiB" };
         settings.adjusted(&setting, format!("no segment has this size, using {used}"));
     }
     kib.unsigned_abs() * 1024

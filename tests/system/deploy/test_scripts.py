@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from tests.system import ROOT
+from tests.system.lib.client import OK, Client
 from tests.system.lib.disks import temporary_folder
 from tests.system.lib.servers import four_letters, free_port, zoo_binary
 from tests.system.lib.wait import wait_for
@@ -293,7 +294,7 @@ def test_entrypoint_writes_missing_files(site):
         "initLimit=5",
         "syncLimit=2",
         "autopurge.snapRetainCount=3",
-        "autopurge.purgeInterval=0",
+        "autopurge.purgeInterval=1",
         "maxClientCnxns=60",
         "standaloneEnabled=true",
         "admin.enableServer=true",
@@ -331,6 +332,18 @@ def test_entrypoint_writes_missing_files(site):
         "y=1",
     ]
     assert (site.data / "myid").read_text() == "7\n"
+
+
+@pytest.mark.mounts
+def test_the_defaults_of_the_image_live_within_a_small_volume(site, mount):
+    """Heartbeats take more than the volume has."""
+    disk = mount("tmpfs", 64)
+    os.chmod(Path(disk).parent, 0o755)
+    site.as_image(ZOO_DATA_DIR=f"{disk}/data", ZOO_DATA_LOG_DIR=f"{disk}/datalog")
+    site.spawn("docker-entrypoint.sh", "zkServer.sh", "start-foreground")
+    site.wait_for_mode("standalone")
+    with Client("127.0.0.1", site.port) as client:
+        assert {client.set("/", bytes(100)).err for _ in range(20_000)} == {OK}
 
 
 def test_entrypoint_turns_archiving_on(site):
@@ -398,7 +411,7 @@ def test_variables_of_confluent(image):
         ZOOKEEPER_CLIENT_PORT=tcp://10.0.0.1:2181 ZOOKEEPER_SSL_SERVICE_HOST=10.0.0.1 ZOOKEEPER_LOG4J_ROOT_LOGLEVEL=WARN
         KAFKA_JMX_OPTS=-Dzookeeper.skipACL=no""")
     assert translated(image, **variables) == words(f"""dataDir={image.data} dataLogDir={image.folder}/datalog initLimit=10
-        syncLimit=7 autopurge.purgeInterval=0 server.1=a:1:2 server.2=b:1:2 server.3=[::1]:1:2:observer group.1=1 group.2=2
+        syncLimit=7 autopurge.purgeInterval=1 server.1=a:1:2 server.2=b:1:2 server.3=[::1]:1:2:observer group.1=1 group.2=2
         weight.1=1 weight.2=0 secureClientPort=2281 jute.maxbuffer=9 sslQuorum=true ssl.quorum.keyStore.password=a*b
         ssl.ocsp=true skipACL=no authProvider.sasl=a.B quorum.auth.learnerRequireSasl=true""")
     assert (image.data / "myid").read_text() == "2\n"

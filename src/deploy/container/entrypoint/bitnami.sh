@@ -97,7 +97,7 @@ bitnami_tls() {
 }
 
 bitnami_defaults() {
-    default_lines tickTime=2000 initLimit=10 syncLimit=5 maxSessionTimeout=40000 autopurge.purgeInterval=0 \
+    default_lines tickTime=2000 initLimit=10 syncLimit=5 maxSessionTimeout=40000 autopurge.purgeInterval=1 \
         "4lw.commands.whitelist=srvr, mntr"
     has_client_port || default_lines clientPort=2181
     # Bitnami's older releases open the admin port, and the newer ones do not. Health checks need only this address.

@@ -81,7 +81,6 @@ check_template() {
 }
 
 confluent_defaults() {
-    # Without the last key, Apache's server keeps all files, and ours does not.
-    default_lines initLimit=10 syncLimit=5 autopurge.purgeInterval=0
+    default_lines initLimit=10 syncLimit=5 autopurge.purgeInterval=1
     has_client_port || default_lines clientPort=2181
 }

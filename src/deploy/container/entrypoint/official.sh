@@ -43,8 +43,9 @@ add_free_lines() {
     for line in $ZOO_CFG_EXTRA; do add_line ZOO_CFG_EXTRA "$line"; done
 }
 
+# Unlike the images that this one replaces, all defaults purge: our log would fill the same volume much sooner.
 official_defaults() {
-    default_lines tickTime=2000 initLimit=5 syncLimit=2 autopurge.snapRetainCount=3 autopurge.purgeInterval=0 \
+    default_lines tickTime=2000 initLimit=5 syncLimit=2 autopurge.snapRetainCount=3 autopurge.purgeInterval=1 \
         maxClientCnxns=60 standaloneEnabled=true admin.enableServer=true
     # This line opens port 2181, which Confluent's and Bitnami's variables may have moved or closed.
     has_members || has_client_port || default_lines "server.1=localhost:2888:3888;2181"
