@@ -309,31 +309,23 @@ fn recovery_succeeds_after_a_power_cut_at_every_operation() {
     assert!(torn > images / 50, "too few torn images: {torn} of {images}");
 }
 
-/// With forceSync=no, a power cut may lose acknowledged writes. Recovery must still return a prefix or fail.
+/// With forceSync=no, a power cut may lose acknowledged writes. Recovery must still return a prefix.
 #[test]
-fn without_syncs_a_power_cut_leaves_a_prefix_or_is_noticed() {
+fn without_syncs_a_power_cut_leaves_a_prefix() {
     let script = Script::new(400);
     let whole = SimDisk::new(23);
     play(&script, &whole, false);
-    let (mut recovered, mut refused) = (0, BTreeMap::<String, u32>::new());
     for operations in (0..=whole.operations()).step_by(STEP) {
         let disk = SimDisk::new(23);
         disk.cut_power_after(operations);
         let (_, appended, _) = play(&script, &disk, false);
         for seed in 0..IMAGES {
-            let image = disk.crash_image(seed);
-            let Err(error) = recover(&image) else {
-                recovered += 1;
-                check(&script, &image, 0, appended, &format!("power cut before operation {operations}, image {seed}"));
-                continue;
-            };
-            *refused.entry(error.replace(|letter: char| letter.is_ascii_digit(), "")).or_default() += 1;
-            // Recovery must never find a gap before a later segment: even without syncs, segments start in order.
-            assert!(!error.contains("the later segment"), "operation {operations}, image {seed}: {error}");
+            let (image, what) =
+                (disk.crash_image(seed), format!("power cut before operation {operations}, image {seed}"));
+            check(&script, &image, 0, appended, &what);
+            go_on(&script, &image, seed, &what);
         }
     }
-    println!("without syncs: {recovered} images recovered to a prefix, refused {refused:?}");
-    assert!(recovered > refused.values().sum::<u32>());
 }
 
 /// After a kill, unlike a power cut, all written data survives even without a sync.

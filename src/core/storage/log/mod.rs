@@ -16,6 +16,7 @@ pub mod marker;
 pub mod replay;
 pub mod scan;
 pub mod tail;
+mod unsynced;
 pub(super) mod verifier;
 
 pub use batch::{Batch, BatchBuilder};

@@ -4,10 +4,10 @@ use super::format::{
     FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
     segment_name,
 };
-use super::hot_copy::explains_hole;
 use super::index::LogIndex;
 use super::scan::{FrameCheck, Record, Records, check_frame_within};
 use super::tail::{LastSegment, LogRepairs, LogTail, ReplayEnd, classify_tail};
+use super::{hot_copy, unsynced};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_full;
 use crate::storage::disk::Disk;
@@ -296,6 +296,10 @@ impl Replay<'_> {
         }
         let has_no_frame = is_first && piece.frames.is_empty();
         let ended = match link {
+            Some(_) if stop == Stop::Unwritten => {
+                let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
+                Err(StorageError::damaged(&piece.name, at.offset, what))
+            }
             Some(_) if has_no_frame => Err(StorageError::damaged(&piece.name, at.offset, "segment contains no frame")),
             Some(link) if link != at => {
                 let what = format!("the log ends here at {at:?}, but {} continues {link:?}", self.following_name());
@@ -305,9 +309,8 @@ impl Replay<'_> {
             None => classify_tail(disk, &piece.name, info, at, rest).map(|tail| self.last = LastSegment::Used(tail)),
         };
         let is_hole = stop == Stop::Unwritten && matches!(ended, Err(StorageError::Damaged { .. }));
-        if is_hole && self.index.is_hot_copy && explains_hole(disk, &piece.name, info.header.log_id, at)? {
-            // The server has overtaken the program that copied its files.
-            (self.last, self.next) = (LastSegment::PartlyCopied, self.index.segments.len());
+        if is_hole && let Some(last) = self.explain_hole(disk, &piece.name, header.log_id, at)? {
+            (self.last, self.next) = (last, self.index.segments.len());
             self.at = if has_no_frame { self.at } else { at };
             return Ok(Some(piece));
         }
@@ -321,6 +324,23 @@ impl Replay<'_> {
         }
         self.at = at;
         Ok(Some(piece))
+    }
+
+    /// Returns how the log ends, if the hole at `at` in the segment `name` is no damage.
+    fn explain_hole(
+        &self,
+        disk: &mut dyn Disk,
+        name: &str,
+        log_id: u64,
+        at: Position,
+    ) -> Result<Option<LastSegment>, StorageError> {
+        if self.index.is_hot_copy && hot_copy::explains_hole(disk, name, log_id, at)? {
+            // The server has overtaken the program that copied its files.
+            return Ok(Some(LastSegment::PartlyCopied));
+        }
+        // The log was synced through its first frame, and through the snapshot.
+        let may_be_unsynced = at.offset > SEGMENT_HEADER_LEN as u64 && at.zxid >= self.from;
+        Ok((may_be_unsynced && unsynced::explains_hole(disk, self.index, at)?).then_some(LastSegment::AfterHole))
     }
 
     /// Validates the frames in `piece` from the position `at` onwards, and adds each valid frame's location to
@@ -353,15 +373,9 @@ impl Replay<'_> {
                     piece.frames.push((at.offset as usize + FRAME_HEADER_LEN, frame.header.records_len as usize));
                     at = frame.after;
                 }
-                FrameCheck::Blank | FrameCheck::Torn { .. } if is_newest || self.index.is_hot_copy => {
-                    return Ok(Checked { at, stop: Stop::Unwritten });
-                }
-                _ if is_newest => return Ok(Checked { at, stop: Stop::Ended }),
+                FrameCheck::Blank | FrameCheck::Torn { .. } => return Ok(Checked { at, stop: Stop::Unwritten }),
+                FrameCheck::Bad { .. } if is_newest => return Ok(Checked { at, stop: Stop::Ended }),
                 FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(&piece.name, offset, what)),
-                FrameCheck::Blank | FrameCheck::Torn { .. } => {
-                    let what = format!("frame is missing or torn, but the log continues in {}", self.following_name());
-                    return Err(StorageError::damaged(&piece.name, at.offset, what));
-                }
             }
         }
         Ok(Checked { at, stop: if at.offset >= read_len { Stop::Ended } else { Stop::Paused } })

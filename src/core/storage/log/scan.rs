@@ -12,6 +12,7 @@
 //! The rules are looser with `forceSync=no`. Frames are then acknowledged before they are durable, and they carry
 //! [`FLAG_UNSYNCED`]. A power failure may lose any of these frames, not only the last one. So a frame with an unwritten
 //! sector counts as a torn tail even if more unsynced frames follow it. The number of lost bytes is reported.
+//! [`super::unsynced`] extends that rule to the last two segments.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
@@ -307,6 +308,11 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
         // header fits in one sector, which is written atomically, and the rest of the block is only padding.
         return Err((0, "corrupted segment header".to_owned()));
     }
+    if matches!(frames_behind(segment, 0, log_id, sequence), Behind::Unsynced) {
+        // Any part of these frames may be lost, and so may the end of the previous segment.
+        let used = segment.chunks(SECTOR_LEN).rposition(|sector| !is_zero(sector)).map_or(0, |last| last + 1);
+        return Ok(Tail::Torn { offset: 0, len: (used * SECTOR_LEN) as u64 });
+    }
     let start = Position { sequence, ..before };
     let at = SEGMENT_HEADER_LEN;
     match check_frame(segment, at, log_id, start) {
@@ -318,7 +324,7 @@ pub fn check_unopened(segment: &[u8], sequence: u64, log_id: u64, before: Positi
             if let Behind::Synced(behind) = frames_behind(segment, at, log_id, sequence) {
                 return Err((0, format!("no segment header, but a valid frame at offset {behind}")));
             }
-            if !is_zero(rest) && frame.header.flags & FLAG_UNSYNCED == 0 {
+            if !is_zero(rest) {
                 return Err((0, format!("no segment header, but data after offset {}", frame.after.offset)));
             }
             Ok(Tail::Torn { offset: 0, len: frame.after.offset })
@@ -342,18 +348,29 @@ enum Behind {
 
 fn frames_behind(segment: &[u8], at: usize, log_id: u64, sequence: u64) -> Behind {
     let mut behind = Behind::Nothing;
-    for (index, block) in segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1) {
-        // This loop also visits blocks of client data, but a client cannot make such a block look like a frame header.
-        // A header must contain the log id, which is random and never sent over the network.
-        let Some(header) = FrameHeader::decode(block) else { continue };
-        if header.log_id == log_id && header.sequence == sequence && header.block as usize == index {
-            if header.flags & FLAG_UNSYNCED == 0 {
-                return Behind::Synced((index * BLOCK_LEN) as u64);
-            }
-            behind = Behind::Unsynced;
+    for (offset, is_unsynced) in frame_headers(segment, at, log_id, sequence) {
+        if !is_unsynced {
+            return Behind::Synced(offset);
         }
+        behind = Behind::Unsynced;
     }
     behind
+}
+
+/// Finds the valid frame headers after the block at `at`. Yields the offset of each, and whether it has [`FLAG_UNSYNCED`].
+pub(super) fn frame_headers(
+    segment: &[u8],
+    at: usize,
+    log_id: u64,
+    sequence: u64,
+) -> impl Iterator<Item = (u64, bool)> {
+    segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1).filter_map(move |(index, block)| {
+        // This also visits blocks of client data, but a client cannot make such a block look like a frame header. A
+        // header must contain the log id, which is random and never sent over the network.
+        let header = FrameHeader::decode(block)?;
+        let belongs = header.log_id == log_id && header.sequence == sequence && header.block as usize == index;
+        belongs.then_some(((index * BLOCK_LEN) as u64, header.flags & FLAG_UNSYNCED != 0))
+    })
 }
 
 #[cfg(test)]

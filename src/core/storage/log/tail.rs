@@ -76,6 +76,8 @@ pub(super) enum LastSegment {
     TornFirstWrite(u64),
     /// The replay of a hot copy has ended at a frame that was written after its place had been copied.
     PartlyCopied,
+    /// A power failure has lost unsynced frames of the segment before it ([`super::unsynced`]).
+    AfterHole,
 }
 
 /// The place where a replay ran out of valid frames.
@@ -116,6 +118,13 @@ impl ReplayEnd<'_> {
                 segments.retain(|&(other, _)| other != sequence);
                 repairs.torn = Some(TornWrite { file: file.clone(), offset: 0, len: SEGMENT_HEADER_LEN as u64 });
                 repairs.obsolete.push(file);
+            }
+            LastSegment::AfterHole => {
+                let last = index.segments.last().expect("a segment follows the hole").header;
+                let (offset, len) = (self.at.offset, last.previous.offset.saturating_sub(self.at.offset));
+                segments.pop();
+                repairs.torn = Some(TornWrite { file: segment_name(self.at.sequence), offset, len });
+                repairs.obsolete.push(segment_name(last.sequence));
             }
         }
         let checked = self.check_unopened_segments(disk, &mut repairs);
@@ -160,7 +169,9 @@ impl ReplayEnd<'_> {
         let mut prepared = None;
         let first = match self.last {
             LastSegment::TornFirstWrite(sequence) => sequence + 1,
-            LastSegment::Unread | LastSegment::Used(_) | LastSegment::PartlyCopied => self.at.sequence + 1,
+            LastSegment::Unread | LastSegment::Used(_) | LastSegment::PartlyCopied | LastSegment::AfterHole => {
+                self.at.sequence + 1
+            }
         };
         for (expected, &(sequence, len)) in (first..).zip(&self.index.unopened) {
             let name = segment_name(sequence);
