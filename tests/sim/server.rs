@@ -1132,6 +1132,7 @@ impl World {
                 // Simulated trees are so small that a snapshot would nearly always be shorter than the log.
                 Report::Measured { ref mut bytes, .. } => *bytes = bytes.map(|bytes| bytes >> (self.plan.seed % 4 * 4)),
                 // These only cause log messages.
+                Report::Room(_) => {}
                 Report::Purged { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
                     let is_unloaded = process.core_mut().is_unloaded();

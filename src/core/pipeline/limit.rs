@@ -1,14 +1,17 @@
-//! The limits on memory. Also logs and counts the writes that exceed a limit.
+//! The limits on memory and on the length of a transaction. Also logs and counts the writes that exceed a limit.
 
 use super::Pipeline;
 use super::quota::Exceeded;
 use crate::ids::SessionId;
+use crate::wire::error_code::ErrorCode;
 
 /// A limit that a write exceeds. All but a soft quota refuse the write.
 pub(super) enum Limit {
     Memory,
     /// The named part of the write is larger than `jute.maxbuffer` allows.
     Size(&'static str),
+    /// The volume of the log has no room for a transaction of this many bytes.
+    Disk(usize),
     Quota(Exceeded),
 }
 
@@ -44,6 +47,23 @@ impl Pipeline {
         self.headroom = bytes;
     }
 
+    /// Sets the length of the longest transaction for which the volume of the log has room, in bytes.
+    pub const fn set_disk_room(&mut self, bytes: usize) {
+        self.disk_room = bytes;
+    }
+
+    /// The limit that a transaction of `len` bytes exceeds, and the error for its client.
+    #[inline]
+    pub(super) const fn limit_for_len(&self, len: usize) -> Option<(Limit, ErrorCode)> {
+        if len > self.options.txn_bytes_max {
+            Some((Limit::Size("transaction"), ErrorCode::BAD_ARGUMENTS))
+        } else if len > self.disk_room {
+            Some((Limit::Disk(len), ErrorCode::SYSTEM_ERROR))
+        } else {
+            None
+        }
+    }
+
     #[cold]
     pub(super) fn report(&mut self, session: SessionId, limit: &Limit) {
         match limit {
@@ -61,6 +81,10 @@ impl Pipeline {
             Limit::Size(part) => {
                 tracing::warn!(target: "client", %session, part, key = "jute.maxbuffer", "write is too large, refusing it");
             }
+            Limit::Disk(bytes) => tracing::error!(
+                target: "storage",
+                %session, bytes, "a write needs more than half of the free disk space, refusing it; free disk space"
+            ),
             Limit::Quota(Exceeded { subject, is_bytes, is_hard, usage, limit }) => {
                 // A path can have a megabyte.
                 let path = &subject[..subject.floor_char_boundary(256)];

@@ -64,7 +64,6 @@ use std::sync::Arc;
 pub use self::event::{AclCache, acl_allows_event, fire, may_notify, tables_of};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
 pub use self::lead::MemberOptions;
-use self::limit::Limit;
 use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
@@ -276,6 +275,8 @@ pub struct Pipeline {
     /// See [`Pipeline::refuses_growth`].
     memory_quota: u64,
     headroom: usize,
+    /// See [`Pipeline::set_disk_room`].
+    disk_room: usize,
     keys: KeyOptions,
 }
 
@@ -305,6 +306,7 @@ impl Pipeline {
             is_fuzzy: false,
             memory_quota: u64::MAX,
             headroom: usize::MAX,
+            disk_room: usize::MAX,
             keys: KeyOptions::default(),
         }
     }
@@ -504,8 +506,8 @@ impl Pipeline {
         let named = name_null_path(request.body);
         prep.is_path_null = named.is_some();
         let mut prepared = prepare_single(&mut prep, request.op, named.as_deref().unwrap_or(request.body));
-        if matches!(&prepared, Ok(txn) if txn.encoded_len() > self.options.txn_bytes_max) {
-            prepared = Err(NotPrepared::Refused(prep.refuse(Limit::Size("transaction"), ErrorCode::BAD_ARGUMENTS)));
+        if let Some((limit, err)) = prepared.as_ref().ok().and_then(|txn| self.limit_for_len(txn.encoded_len())) {
+            prepared = Err(NotPrepared::Refused(prep.refuse(limit, err)));
         }
         if let Some(limit) = prep.exceeded.take() {
             self.report(request.session, &limit);
@@ -575,9 +577,9 @@ impl Pipeline {
             subs.push(error(err));
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
         }
-        if subs.iter().map(|sub| 8 + sub.txn.encoded_len()).sum::<usize>() > self.options.txn_bytes_max {
-            self.report(request.session, &Limit::Size("transaction"));
-            return self.commit_error_and_reply(header, ErrorCode::BAD_ARGUMENTS, request.xid, sink);
+        if let Some((limit, err)) = self.limit_for_len(subs.iter().map(|sub| 8 + sub.txn.encoded_len()).sum()) {
+            self.report(request.session, &limit);
+            return self.commit_error_and_reply(header, err, request.xid, sink);
         }
         let txn = Txn::Multi(subs);
         let applied = if failed.is_none() {

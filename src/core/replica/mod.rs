@@ -49,7 +49,7 @@ mod queries;
 mod standalone;
 mod transfer;
 
-pub use self::common::LOG_SPACE_EXTRA_BYTES;
+pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;

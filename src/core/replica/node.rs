@@ -70,6 +70,7 @@ impl Replica {
             Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
             Event::Log(Report::SnapshotFailed { .. }) => self.common.handle_snapshot_ended(None),
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
+            Event::Log(Report::Room(room)) => self.common.note_room(room),
             Event::Tick => self.tick(),
             event => match &mut self.mode {
                 Mode::Standalone(standalone) => standalone.handle(&mut self.common, event),

@@ -175,6 +175,10 @@ pub trait Disk: Send {
     fn free_bytes(&mut self) -> u64 {
         u64::MAX
     }
+    /// Like [`Self::free_bytes`], for snapshots. `None` if they are on the volume of the log.
+    fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
+        None
+    }
     /// Length in bytes.
     fn len(&mut self, file: FileId) -> Result<u64, DiskError>;
     /// Describes the file that has this name now, or returns `None` if the name leads to no file.

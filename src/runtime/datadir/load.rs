@@ -52,7 +52,7 @@ pub(crate) struct Recovered {
 impl DataDir {
     /// Recovers the stored state and opens the log for writing.
     pub(super) fn recover(&self, folder: &mut Folder, standing: Standing) -> Result<Recovered, StorageError> {
-        if !folder.is_direct {
+        if folder.refuses_direct {
             tracing::warn!(
                 target: "storage",
                 folder = %self.layout.log.display(),

@@ -70,7 +70,7 @@ pub struct Locked<'a> {
 pub(crate) struct Folder {
     pub(crate) disk: Box<dyn Disk>,
     pub(crate) doorbell: Doorbell,
-    pub(crate) is_direct: bool,
+    pub(crate) refuses_direct: bool,
 }
 
 impl DataDir {
@@ -192,12 +192,12 @@ impl Locked<'_> {
         let DataDir { layout, ring, fault, .. } = self.dir;
         let (snapshot_folder, locks) = (Some(layout.snapshots.clone()), self.locks.clone());
         let ring = DataDisk::open(&layout.log, &disk::Options { snapshot_folder, locks, ..ring.clone() })?;
-        let (is_direct, doorbell) = (ring.is_direct(), ring.doorbell());
+        let (refuses_direct, doorbell) = (self.dir.ring.direct && !ring.is_direct(), ring.doorbell());
         let disk: Box<dyn Disk> = match fault {
             Some(fault) => Box::new(FaultyDisk::new(ring, *fault)),
             None => Box::new(ring),
         };
-        Ok(Folder { disk, doorbell, is_direct })
+        Ok(Folder { disk, doorbell, refuses_direct })
     }
 
     /// Prepares a command other than a start, and returns the survey. An interrupted import may have left a half of the

@@ -17,11 +17,11 @@ use thiserror::Error;
 use zoo_core::ids::Zxid;
 use zoo_core::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
 use zoo_core::replica::message::Condition;
-use zoo_core::replica::{self, LOG_SPACE_EXTRA_BYTES, MemoryReport, Now, Replica};
+use zoo_core::replica::{self, MemoryReport, Now, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::BLOCK_LEN;
-use zoo_core::storage::engine::LogCore;
+use zoo_core::storage::engine::{LogCore, RECORD_LEN_MAX};
 use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
 use zoo_core::storage::startup::Standing;
 use zoo_core::zab::{History, HistoryOptions};
@@ -113,7 +113,7 @@ pub(super) enum Hosting {
 pub struct Server {
     address: SocketAddr,
     secure_address: Option<SocketAddr>,
-    is_direct: bool,
+    refuses_direct: bool,
     shared: Arc<SharedState>,
     to_replica: Sender<ToReplicaInbox>,
     to_shards: Arc<[Sender<ToShardInbox>]>,
@@ -195,18 +195,7 @@ fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> 
 
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
-    // When disk space is low, the log creates shorter segments, but it must still have space for `record_len` bytes. An
-    // ensemble member needs space for the largest possible record, because it must also log writes that other servers
-    // accepted. A standalone server needs space only for the records of one request. That is one record, or two if the
-    // request upgrades a local session to a global one.
-    let record_len = match &options.ensemble {
-        Some(_) => options.storage.record_len_max,
-        None => options.pipeline.txn_bytes_max.saturating_add(2 * TXN_OVERHEAD_BYTES),
-    };
-    options.storage.keeps_log_for_learners = options.ensemble.is_some();
-    let storage = options.storage.clone().with_extra_space(LOG_SPACE_EXTRA_BYTES);
-    options.storage = storage.with_short_segments(record_len, LOG_SPACE_EXTRA_BYTES);
-    let record_len_max = options.storage.record_len_max;
+    let record_len_max = options.storage.record_len_max.min(RECORD_LEN_MAX);
     let txn_bytes_max = &mut options.pipeline.txn_bytes_max;
     *txn_bytes_max = record_len_max.saturating_sub(TXN_OVERHEAD_BYTES).min(*txn_bytes_max);
     if let Some(ensemble) = &mut options.ensemble {
@@ -476,7 +465,8 @@ impl Server {
         let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
         let Opened { folder, recovered, standing, restored } = locked.open()?;
         let Recovered { took, snapshot_took, log_took, transactions, .. } = recovered;
-        let (recovery, is_direct) = (Recovery { took, snapshot_took, log_took, transactions }, folder.is_direct);
+        let (recovery, refuses_direct) =
+            (Recovery { took, snapshot_took, log_took, transactions }, folder.refuses_direct);
 
         let OpenPorts { addresses: [address, secure_address], clients: ports, election } = held.listen(&options)?;
         let info = Arc::make_mut(&mut options.shard.info);
@@ -508,7 +498,7 @@ impl Server {
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
-            is_direct,
+            refuses_direct,
             shared: Arc::new(SharedState { health_monitor, counters: disk_activity.counters.clone(), ..shared }),
             to_replica: senders.replica.clone(),
             to_shards: senders.shards.as_slice().into(),
@@ -567,9 +557,9 @@ impl Server {
         self.restored.as_ref()
     }
 
-    /// Whether the server's files bypass the page cache.
-    pub fn is_direct(&self) -> bool {
-        self.is_direct
+    /// Whether the server uses the page cache only because the file system refuses `O_DIRECT`.
+    pub fn refuses_direct(&self) -> bool {
+        self.refuses_direct
     }
 
     /// Returns a handle that reports the server's status to other threads.

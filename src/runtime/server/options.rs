@@ -9,7 +9,7 @@ use std::time::Duration;
 use zoo_core::ids::ServerId;
 use zoo_core::pipeline;
 use zoo_core::quorum::{Configurations, Member, Membership};
-use zoo_core::replica;
+use zoo_core::replica::{self, LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
 use zoo_core::shard;
 use zoo_core::storage::startup::Role;
 use zoo_core::storage::timeline::Limits;
@@ -170,6 +170,7 @@ impl Options {
             }
             Some(_) => Role::Member,
         };
+        let ring = disk::Options { io: self.io, ..disk::Options::default() };
         DataDir {
             layout: Layout { snapshots: self.snapshot_folder.clone(), log: self.log_folder.clone() },
             role,
@@ -178,7 +179,7 @@ impl Options {
                 session_timeout_max_ms: self.pipeline.session_timeout_max_ms,
             },
             rules: self.rules,
-            ring: disk::Options { io: self.io, ..disk::Options::default() },
+            ring: if self.storage.force_sync { ring } else { ring.without_syncs() },
             fault: self.fault,
             recovery: recovery::Options {
                 tree: self.tree,
@@ -187,7 +188,8 @@ impl Options {
                 history_records_max: member.map_or(0, |member| member.history.count_max),
                 history_bytes_max: member.map_or(0, |member| member.history.bytes_max),
             },
-            log: self.storage.clone(),
+            log: storage::engine::Options { keeps_log_for_learners: member.is_some(), ..self.storage.clone() }
+                .with_short_segments(USUAL_RECORD_LEN, LOG_SPACE_EXTRA_BYTES),
             log_id: self.log_id,
             time_to_forget_promises: member.map_or(Duration::ZERO, |member| member.zab.time_to_forget_promises()),
             archive: self.backup.as_ref().map(|backup| backup.store.clone()),

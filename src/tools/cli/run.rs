@@ -130,7 +130,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let banner = if logging::is_json() {
         json_banner(&config, address, secure, &urls)
     } else {
-        banner(&config, address, secure, server.is_direct(), &urls)
+        banner(&config, address, secure, server.refuses_direct(), &urls)
     };
     Ok(Some(Started { server, http, audit, banner, config, data_dir }))
 }

@@ -31,7 +31,7 @@ pub(super) fn banner(
     config: &Config,
     address: SocketAddr,
     secure: Option<SocketAddr>,
-    is_direct: bool,
+    refuses_direct: bool,
     urls: &[(&'static str, String)],
 ) -> String {
     let reach = reachable(address);
@@ -52,7 +52,7 @@ pub(super) fn banner(
     // These options go into the example shell command that is printed below. `CA.pem` and `CLIENT.pem` are
     // placeholders, because the server does not know the names of the client's files.
     let tls = if secure == Some(address) { "--cacert CA.pem --cert CLIENT.pem " } else { "" };
-    let cached = if is_direct { "" } else { " (through the page cache: the file system refuses O_DIRECT)" };
+    let cached = if refuses_direct { " (through the page cache: the file system refuses O_DIRECT)" } else { "" };
     format!(
         "zoo-server {VERSION} serves as ZooKeeper {ZOOKEEPER_VERSION}\n  \
          listens on  {listens}\n  \
@@ -179,19 +179,19 @@ mod tests {
     #[test]
     fn banner_shows_address_data_directory_and_connect_command() {
         let config = config(&[("dataDir", "/d"), ("dataLogDir", "/l")]).unwrap();
-        let text = banner(&config, "[::]:2181".parse().unwrap(), None, true, &[("console", "http://h:1/".to_owned())]);
+        let text = banner(&config, "[::]:2181".parse().unwrap(), None, false, &[("console", "http://h:1/".to_owned())]);
         assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
         assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
         assert!(text.ends_with("reach it    zoo-server shell --server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
-        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), false, &[]);
+        let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), true, &[]);
         assert!(
             text.contains("page cache") && text.contains("listens on  10.0.0.1:5; with TLS 10.0.0.1:6\n"),
             "{text}"
         );
-        let text = banner(&config, secure, Some(secure), true, &[]);
+        let text = banner(&config, secure, Some(secure), false, &[]);
         assert!(text.ends_with("shell --cacert CA.pem --cert CLIENT.pem --server 10.0.0.1:6\n"), "{text}");
     }
 

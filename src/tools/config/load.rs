@@ -304,7 +304,6 @@ fn assemble(
     if let Some(ensemble) = &mut server.ensemble {
         ensemble.replica.packet_bytes_max = server.storage.record_len_max;
     }
-    server.storage = server.storage.checked();
     describe(&mut server, quorum.as_ref());
     let (notices, dropped_protection) = Default::default();
     Ok(Config {

@@ -1,11 +1,21 @@
 //! Keeps track of log space. The log guarantees space in advance, so an append never fails for lack of space.
+//!
+//! The exception is a record above [`USUAL_RECORD_LEN`], which needs a raised `jute.maxbuffer`. Space for it would be
+//! reserved in vain nearly all the time. So the pipeline refuses it unless the volume has room, and the log allocates
+//! a segment when it arrives.
+
+use crate::pipeline::TXN_OVERHEAD_BYTES;
+
+/// The longest record for which the log guarantees space in advance. It covers all records that one request causes with
+/// the default `jute.maxbuffer`.
+pub const USUAL_RECORD_LEN: usize = (2 << 20) + TXN_OVERHEAD_BYTES;
 
 /// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
 pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
 
-/// The space in bytes that the log must guarantee in addition to the longest allowed record, whatever the segment size.
-/// It equals `SESSION_RESERVE_BYTES`, because ordinary writes cannot use that reserve. Without this extra space, the
-/// longest record might never fit, and would block all later records.
+/// The space in bytes that the log must guarantee in addition to [`USUAL_RECORD_LEN`], whatever the segment size.
+/// It equals `SESSION_RESERVE_BYTES`, because ordinary writes cannot use that reserve. Without this extra space, a
+/// record of that length might never fit, and would block all later records.
 pub const LOG_SPACE_EXTRA_BYTES: u64 = SESSION_RESERVE_BYTES;
 
 /// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.
@@ -23,6 +33,12 @@ impl LogSpace {
     /// Whether the log guarantees space for `cost` more bytes.
     pub(crate) const fn fits(&self, cost: u64) -> bool {
         self.consumed + cost <= self.admit_through
+    }
+
+    /// The part of `len` bytes that must be guaranteed in advance, if the log never guarantees more than `usual`. The
+    /// log allocates the rest later, which it cannot do on a full disk.
+    pub(crate) fn part_to_guarantee<T: Ord>(&self, len: T, usual: T) -> T {
+        if self.is_disk_full { len } else { len.min(usual) }
     }
 
     /// An upper bound for the log space, in bytes, of all batches that have been submitted to the log.

@@ -8,8 +8,11 @@
 //! The limit on log bytes is lower if the last snapshot was small ([`LOG_PER_SNAPSHOT`]). This keeps startup fast.
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
+//!
+//! It is lower still if the volume has little room ([`log_bytes_within`]), because only snapshots let a purge free the log.
 
 use crate::random::Random;
+use crate::storage::engine::Room;
 use crate::storage::snapshot::Growth;
 use crate::tree::View;
 
@@ -23,8 +26,18 @@ const QUICK_REPLAY_TXNS: u64 = 2_000_000;
 const ZNODES_PER_TXN: u64 = 4;
 /// Saving or loading this many bytes of paths and data takes about as long as one more znode.
 const SMALL_ZNODE_LEN: u64 = 512;
-/// The limit for log growth between two snapshots, as a multiple of the last snapshot's size.
-const LOG_PER_SNAPSHOT: u64 = 2;
+/// The limit for log growth between two snapshots, as a multiple of the last snapshot's size. Snapshots then add
+/// about a sixth to the bytes of the log.
+const LOG_PER_SNAPSHOT: u64 = 8;
+/// The limit for log growth during a snapshot, as a multiple of the memory that old states of znodes may take.
+const GROWTH_PER_BYTE: u64 = 2;
+/// However little room the volume has, the limit on log bytes is at least this, and at least the snapshot's size.
+/// Otherwise a nearly full disk would cause snapshots without rest.
+const TIGHT_LOG_BYTES_MIN: u64 = 1 << 20;
+/// About what a znode takes in a snapshot, besides its path and its data.
+const SNAPSHOT_BYTES_PER_ZNODE: u64 = 80;
+/// A snapshot has at least a header, one block of records and a footer.
+const SNAPSHOT_BYTES_MIN: u64 = 12 << 10;
 /// The lower bound, in bytes, for the limit that is computed from `LOG_PER_SNAPSHOT`. Without it, the server would
 /// write snapshots of a small tree very often. The actual threshold is a random value between half the limit and the
 /// full limit, so it can be below this bound.
@@ -39,6 +52,27 @@ const DRAWS: u64 = 1 << 16;
 /// What a snapshot of this tree costs, in small znodes. A large znode counts as several.
 pub(super) fn weight(view: &View) -> u64 {
     (view.node_count() as u64).max(view.approximate_data_size() / SMALL_ZNODE_LEN)
+}
+
+/// About how long a snapshot of this tree is. The last snapshot would mislead after the tree has grown or shrunk.
+pub(super) fn estimated_len(view: &View) -> u64 {
+    SNAPSHOT_BYTES_MIN + view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64
+}
+
+/// How many bytes of log the volume has room for between two snapshots of `snapshot_len` bytes.
+///
+/// It is a share of what is free *now*. So snapshots come closer together as the volume fills, also if other servers or
+/// programs fill it. With three retained snapshots, the share is a half, and the log settles at three fifths of its room.
+pub(super) fn log_bytes_within(room: &Room, snapshot_len: u64) -> u64 {
+    if room.snapshots_retained == 0 || room.snapshot_bytes < snapshot_len {
+        // An earlier snapshot would free nothing.
+        return u64::MAX;
+    }
+    if room.awaits_snapshots {
+        return 0;
+    }
+    let spare = room.bytes.saturating_sub(room.snapshots_to_come * snapshot_len);
+    (spare / (room.snapshots_retained - 1).max(2)).max(snapshot_len).max(TIGHT_LOG_BYTES_MIN)
 }
 
 /// The number of transactions that are worth a snapshot of a tree with this [`weight`].
@@ -56,7 +90,7 @@ pub(super) fn growth_max(weight: u64, tree_bytes: u64, free_bytes: u64) -> Growt
     let weight = (weight as f64 * bytes as f64 / tree_bytes as f64) as u64;
     Growth {
         records: Growth::FREE.records.max(txns_for(weight)),
-        bytes: (LOG_PER_SNAPSHOT * spare).clamp(GROWTH_BYTES_MIN, Growth::FREE.bytes).max(LOG_PER_SNAPSHOT * bytes),
+        bytes: (GROWTH_PER_BYTE * spare).clamp(GROWTH_BYTES_MIN, Growth::FREE.bytes).max(GROWTH_PER_BYTE * bytes),
     }
 }
 
@@ -78,7 +112,7 @@ pub(super) struct SnapshotTrigger {
 
 impl SnapshotTrigger {
     /// Creates a trigger that fires when too many transactions or too many bytes have been logged. Without `txns_max`,
-    /// the tree's size decides. A `bytes_max` of 0 disables the byte threshold.
+    /// the tree's size decides. With a `bytes_max` of 0, only the room on the volume limits the bytes.
     pub(super) fn new(txns_max: Option<u64>, bytes_max: u64, seed: u64) -> Self {
         let random = Random::xorshift(seed | 1);
         let mut trigger =
@@ -93,11 +127,14 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    /// Whether a snapshot is due for a tree of this [`weight`].
-    pub(super) fn is_due(&self, weight: u64) -> bool {
+    /// Whether a snapshot is due for a tree of this [`weight`]. `room_bytes` is the result of [`log_bytes_within`].
+    pub(super) fn is_due(&self, weight: u64, room_bytes: u64) -> bool {
         let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(txns_for(weight)));
-        let bytes_max = self.bytes_max.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN));
-        self.is_fired || self.txns > self.threshold(txns_max) || bytes_max > 0 && self.bytes > self.threshold(bytes_max)
+        let bytes_max = match self.bytes_max {
+            0 => u64::MAX,
+            configured => configured.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
+        };
+        self.is_fired || self.txns > self.threshold(txns_max) || self.bytes > self.threshold(bytes_max.min(room_bytes))
     }
 
     /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
@@ -131,15 +168,15 @@ mod tests {
         for seed in 0..100 {
             let mut trigger = SnapshotTrigger::new(Some(1000), 0, seed);
             trigger.logged(499, 1 << 40);
-            assert!(!trigger.is_due(1 << 30), "never before half, and bytes do not count without a limit");
+            assert!(!trigger.is_due(1 << 30, u64::MAX), "never before half, and bytes do not count without a limit");
             trigger.logged(502, 0);
-            assert!(trigger.is_due(1 << 30), "always due at the full limit");
+            assert!(trigger.is_due(1 << 30, u64::MAX), "always due at the full limit");
             trigger.reset();
-            assert!(!trigger.is_due(1 << 30));
+            assert!(!trigger.is_due(1 << 30, u64::MAX));
         }
         let mut trigger = SnapshotTrigger::new(Some(1000), 4096, 7);
         trigger.logged(1, 4097);
-        assert!(trigger.is_due(1 << 30), "bytes count where there is a limit");
+        assert!(trigger.is_due(1 << 30, u64::MAX), "bytes count where there is a limit");
     }
 
     #[test]
@@ -148,9 +185,9 @@ mod tests {
             for (znodes, limit) in [(0, 100_000), (50_000, 100_000), (1_000_000, 2_000_000), (10_000_000, 2_500_000)] {
                 let mut trigger = SnapshotTrigger::new(None, 0, seed);
                 trigger.logged(limit / 2, 0);
-                assert!(!trigger.is_due(znodes));
+                assert!(!trigger.is_due(znodes, u64::MAX));
                 trigger.logged(limit / 2, 0);
-                assert!(trigger.is_due(znodes));
+                assert!(trigger.is_due(znodes, u64::MAX));
             }
         }
     }
@@ -174,11 +211,56 @@ mod tests {
             trigger.reset();
             (1..).find(|_| {
                 trigger.logged(1, 1 << 20);
-                trigger.is_due(1 << 30)
+                trigger.is_due(1 << 30, u64::MAX)
             })
         };
         assert!((128..=257).contains(&grows_to(0).expect("MiB")), "a small tree");
-        assert!((1024..=2049).contains(&grows_to(1 << 30).expect("MiB")), "twice the snapshot");
+        assert!((1024..=2049).contains(&grows_to(256 << 20).expect("MiB")), "eight times the snapshot");
         assert!((2048..=4097).contains(&grows_to(100 << 30).expect("MiB")), "never more than the configured limit");
+    }
+
+    const MIB: u64 = 1 << 20;
+    const ROOM: Room =
+        Room { bytes: 0, snapshot_bytes: 0, snapshots_to_come: 1, snapshots_retained: 3, awaits_snapshots: false };
+
+    #[test]
+    fn the_room_causes_only_snapshots_that_can_free_space() {
+        let room = Room { bytes: 100 * MIB, snapshot_bytes: 100 * MIB, ..ROOM };
+        assert_eq!(log_bytes_within(&room, 10 * MIB), 45 * MIB);
+        assert_eq!(log_bytes_within(&room, 60 * MIB), 60 * MIB, "never without rest");
+        assert_eq!(log_bytes_within(&room, 101 * MIB), u64::MAX, "the snapshot does not fit");
+        assert_eq!(log_bytes_within(&Room { snapshots_retained: 0, ..room }, MIB), u64::MAX, "nothing is purged");
+        assert_eq!(log_bytes_within(&Room { awaits_snapshots: true, ..room }, MIB), 0);
+        let apart = Room { snapshot_bytes: 1000 * MIB, snapshots_to_come: 0, ..room };
+        assert_eq!(log_bytes_within(&apart, 10 * MIB), 50 * MIB, "snapshots have their own volume");
+    }
+
+    /// Each server only knows the free space, and none knows of the others.
+    #[test]
+    fn servers_that_share_a_volume_never_fill_it() {
+        const VOLUME: u64 = 4096 * MIB;
+        for (servers, retained, snapshot_len) in [(1, 3, 400 * MIB), (3, 3, 100 * MIB), (5, 3, MIB), (3, 20, MIB)] {
+            // The bytes of log after each snapshot, and before the first one.
+            let mut logs = vec![(std::collections::VecDeque::from([0]), 0); servers];
+            let mut triggers: Vec<_> =
+                (0..servers as u64).map(|seed| SnapshotTrigger::new(None, 0, 2 * seed)).collect();
+            for turn in 0..30_000 * servers {
+                let used: u64 = logs.iter().map(|(log, kept)| log.iter().sum::<u64>() + kept * snapshot_len).sum();
+                let free = VOLUME.saturating_sub(used);
+                assert!(free > snapshot_len, "{servers} servers, {retained} snapshots, turn {turn}");
+                let ((log, kept), trigger) = (&mut logs[turn % servers], &mut triggers[turn % servers]);
+                let snapshots_to_come = retained - *kept + 1;
+                let room =
+                    Room { bytes: free, snapshot_bytes: free, snapshots_to_come, snapshots_retained: retained, ..ROOM };
+                *log.back_mut().expect("an interval") += MIB;
+                trigger.logged(0, MIB);
+                if trigger.is_due(0, log_bytes_within(&room, snapshot_len)) {
+                    trigger.reset();
+                    log.push_back(0);
+                    *kept = (*kept + 1).min(retained);
+                    log.drain(..log.len().saturating_sub(retained as usize));
+                }
+            }
+        }
     }
 }

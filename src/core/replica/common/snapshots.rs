@@ -3,9 +3,10 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::{SnapshotTrigger, growth_max, weight};
+use super::snapshot_trigger::{SnapshotTrigger, estimated_len, growth_max, log_bytes_within, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
+use crate::storage::engine::Room;
 use crate::storage::image::ImageSource;
 use crate::tree::{Version, View};
 
@@ -25,12 +26,22 @@ pub(crate) struct Snapshots {
     /// The memory that the tree took at the last measurement, and the memory that was free.
     tree_bytes: u64,
     free_bytes: u64,
+    /// `None` until the log has reported it.
+    room: Option<Room>,
 }
 
 impl Snapshots {
     pub(super) fn new(options: &Options) -> Self {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
-        Self { trigger, is_running: false, waiting: None, newest: Zxid::ZERO, tree_bytes: 1, free_bytes: u64::MAX }
+        Self {
+            trigger,
+            is_running: false,
+            waiting: None,
+            newest: Zxid::ZERO,
+            tree_bytes: 1,
+            free_bytes: u64::MAX,
+            room: None,
+        }
     }
 
     pub(crate) fn count_logged(&mut self, records: u64, bytes: u64) {
@@ -40,7 +51,7 @@ impl Snapshots {
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
     /// later.
     pub(super) fn claim_if_due(&mut self, view: &View) -> bool {
-        let is_due = !self.is_running && self.trigger.is_due(weight(view));
+        let is_due = !self.is_running && self.trigger.is_due(weight(view), self.room_bytes(view));
         if is_due {
             self.is_running = true;
             self.trigger.reset();
@@ -56,8 +67,17 @@ impl Snapshots {
     /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
     pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<ImageSource> {
         let (version, sessions) = self.waiting.take_if(|(version, _)| version.zxid() <= durable)?;
-        let growth_max = growth_max(weight(&version), self.tree_bytes, self.free_bytes);
+        let mut growth_max = growth_max(weight(&version), self.tree_bytes, self.free_bytes);
+        growth_max.bytes = growth_max.bytes.min(self.room_bytes(&version));
         Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
+    }
+
+    fn room_bytes(&self, view: &View) -> u64 {
+        self.room.as_ref().map_or(u64::MAX, |room| log_bytes_within(room, estimated_len(view)))
+    }
+
+    pub(super) const fn note_room(&mut self, room: Room) {
+        self.room = Some(room);
     }
 
     pub(crate) const fn note_memory(&mut self, tree_bytes: u64, free_bytes: u64) {
@@ -121,6 +141,6 @@ impl Snapshots {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.trigger.is_due(0)
+        self.trigger.is_due(0, u64::MAX)
     }
 }

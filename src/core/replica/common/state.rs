@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::commit_queue::CommitQueue;
 use super::cut_off::CutOff;
-use super::log_space::{LogSpace, SESSION_RESERVE_BYTES};
+use super::log_space::{LogSpace, SESSION_RESERVE_BYTES, USUAL_RECORD_LEN};
 use super::meter::Meter;
-use super::open_batch::OpenBatch;
+use super::open_batch::{BATCH_COST_MAX, OpenBatch};
 use super::schedule::Schedule;
 use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
@@ -19,7 +19,7 @@ use crate::pipeline::{Pipeline, Sink};
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::event::{Action, Now, Options};
 use crate::replica::message::{CloseReason, ConnectionId, ServingState, ToShard};
-use crate::storage::engine::Command;
+use crate::storage::engine::{Command, Room};
 use crate::storage::image::ImageSource;
 use crate::storage::log::Batch;
 use crate::storage::snapshot::SnapshotDone;
@@ -226,7 +226,19 @@ impl Common {
 impl Common {
     /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
     pub(crate) fn has_space_for(&self, record_len: usize, reserve: u64) -> bool {
+        let record_len = self.space.part_to_guarantee(record_len, USUAL_RECORD_LEN);
         self.space.fits(self.open.cost_with(record_len) + reserve)
+    }
+
+    /// Like [`Self::has_space_for`], for a batch from the leader.
+    pub(crate) fn has_space_for_batch(&self, batch: &Batch) -> bool {
+        self.space.fits(self.space.part_to_guarantee(batch.cost(), BATCH_COST_MAX + USUAL_RECORD_LEN as u64))
+    }
+
+    /// Spaces the snapshots by the room on the volume. A long record may take half of that room.
+    pub(crate) fn note_room(&mut self, room: Room) {
+        self.snapshots.note_room(room);
+        self.pipeline.set_disk_room(usize::try_from(room.bytes / 2).unwrap_or(usize::MAX).max(USUAL_RECORD_LEN));
     }
 
     /// Starts refusing writes if the disk is full and the log has used up its preallocated space. A full disk alone is

@@ -42,7 +42,6 @@ pub(super) enum Background {
     Marker(Marker),
     SnapshotWrite,
     SnapshotSync,
-    SnapshotRead,
     /// Syncs the directory after a complete snapshot was renamed.
     Publish(SnapshotDone, Purpose),
     /// Syncs the directory after purged files were renamed.
@@ -158,15 +157,12 @@ impl LogCore {
             return Ok(false);
         }
         self.release_unneeded_files(disk)?;
-        self.drop_useless_offer(disk);
+        self.drop_useless_offer();
         if let Some(after) = self.controls.barrier()
             && !self.is_appending()
             && self.frames.durable.zxid >= after
         {
             return self.do_control(disk);
-        }
-        if self.is_closing() && self.scrub.holds_offer() {
-            return self.do_scrub(disk);
         }
         // Closing waits for an emergency snapshot, unless a full disk keeps the log from reaching its zxid.
         if self.is_closing()
@@ -207,16 +203,13 @@ impl LogCore {
             Background::SnapshotWrite | Background::SnapshotSync => {
                 self.complete_snapshot(block, result);
             }
-            Background::SnapshotRead => self.complete_snapshot_read(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
             Background::ScrubRead => self.scrub.complete_read(block, result),
             // Ignore a "disk full" error from writing the marker or from syncing a zero-filled segment. The log works
             // without these operations. The marker records how far the log is durable, which only helps to detect
             // corruption. Zero-filling only speeds up appends.
             Background::Marker(marker) if is_full => self.marker.complete(&marker),
-            Background::ZeroSync { sequence } if is_full && self.options.force_sync => {
-                self.complete_zero_sync(sequence)
-            }
+            Background::ZeroSync { sequence } if is_full => self.complete_zero_sync(sequence),
             _ if result.is_err() => self.fail(result.expect_err("checked")),
             Background::ZeroSync { sequence } => self.complete_zero_sync(sequence),
             Background::Reserve => self.complete_reserve(),

@@ -174,7 +174,7 @@ impl LogCore {
             };
             block = with_header(&header, &block);
             offset = 0;
-            self.segments.in_use.push((before.sequence, previous.zxid));
+            self.segments.use_current(previous.zxid);
         }
         assert!(after.offset <= segment_len, "a frame ends at {} of {segment_len}", after.offset);
         self.purge.count_written(block.len());

@@ -43,6 +43,7 @@ impl LogCore {
                 let had_kept = !self.kept.files.is_empty();
                 self.reopen(disk, &log)?;
                 self.space.reset();
+                self.scrub.check_soon(zxid);
                 if !had_kept && !self.kept.files.is_empty() {
                     self.reports.push_back(Report::Kept { files: self.kept.files.clone() });
                 }

@@ -8,7 +8,7 @@ use crate::storage::disk::{BLOCK_LEN, Took};
 use crate::storage::epochs::EpochChange;
 use crate::storage::error::StorageError;
 use crate::storage::log::Batch;
-use crate::storage::log::format::{FrameLayout, RECORD_HEADER_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, batch_cost};
+use crate::storage::log::format::{FrameLayout, RECORD_HEADER_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX};
 use crate::storage::snapshot::{SnapshotDone, SnapshotSource};
 
 /// The hard limit on record length, regardless of the options. Two such records fit into the longest segment.
@@ -30,9 +30,7 @@ pub struct Options {
     /// If `force_sync` is off, a power failure may lose the most recent acknowledged writes. A killed process loses
     /// nothing with either setting.
     ///
-    /// Recovery does not notice if only the end of the log is lost. But if there is a gap before a surviving write,
-    /// recovery fails and reports the position. The operator must then decide which records to give up. For an ensemble
-    /// member, the operator can instead empty the directory, so that the member gets the whole state from the others.
+    /// Recovery then ends the log before the first write that is missing.
     pub force_sync: bool,
     /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
     /// snapshot is kept too.
@@ -52,14 +50,14 @@ pub struct Options {
 pub struct ShortSegments {
     /// Length of the shortest segment in bytes.
     pub segment_len_min: u64,
-    /// A short segment is sized to fit a record with a payload of this many bytes. A longer record is still accepted,
-    /// and gets a segment that is long enough for it.
+    /// Every segment is sized to fit records with a payload of this many bytes. A longer record is still accepted, and
+    /// gets a segment that is long enough for it.
     pub record_len: usize,
 }
 
-/// The length of a new segment is at most the free space divided by this number, so that space remains for snapshots.
-/// However, a segment is never shorter than the minimum segment length.
-const FREE_SPACE_PARTS: u64 = 8;
+/// The length of a new segment is at most the free space divided by this number, because a purge frees only whole
+/// segments. However, a segment is never shorter than the minimum segment length.
+const FREE_SPACE_PARTS: u64 = 16;
 
 impl Default for Options {
     fn default() -> Self {
@@ -76,41 +74,33 @@ impl Default for Options {
 }
 
 impl Options {
-    /// Clamps the segment length and the maximum record length, so that a segment can hold two records of maximum
-    /// length. A segment is at most [`SEGMENT_LEN_MAX`] bytes long, which in turn limits a record to
+    /// Clamps the segment length and the maximum record length, so that a segment can hold two of the records that it is
+    /// sized for. A segment is at most [`SEGMENT_LEN_MAX`] bytes long, which in turn limits a record to
     /// [`RECORD_LEN_MAX`].
     #[must_use]
     pub fn checked(mut self) -> Self {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
-        let least = (SEGMENT_HEADER_LEN + 2 * self.record_frame_len_max() + 4 * BLOCK_LEN) as u64;
-        self.segment_len = self.segment_len.clamp(least, SEGMENT_LEN_MAX).next_multiple_of(BLOCK_LEN as u64);
-        assert!(self.segment_len <= SEGMENT_LEN_MAX, "a segment of {} bytes", self.segment_len);
+        let least = self.segment_len_for_two_records().max(self.segment_len_min());
+        self.segment_len = least.max(self.segment_len).min(SEGMENT_LEN_MAX).next_multiple_of(BLOCK_LEN as u64);
         self
     }
 
-    /// Increases the segment length, if necessary, so that the log has space for a batch with one record of maximum
-    /// length, plus `bytes`. This space is not guaranteed if the log cannot allocate the next segment.
-    #[must_use]
-    pub fn with_extra_space(mut self, bytes: u64) -> Self {
-        self = self.checked();
-        let wanted = batch_cost(self.record_len_max + RECORD_HEADER_LEN) + bytes;
-        self.segment_len += wanted.saturating_sub(self.batch_cost_max());
-        self.checked()
-    }
-
-    /// Lets the log create shorter segments when disk space is low. Even the shortest segment has space for a record of
-    /// `record_len` bytes, plus `besides` spare bytes. So once the next segment is allocated, the log has that much
-    /// space even if the current segment is full.
+    /// Sizes the segments for records of `record_len` bytes, and lets the log create shorter segments when disk space is
+    /// low. Even the shortest segment has space for such a record, plus `besides` spare bytes. So once the next segment
+    /// is allocated, the log has that much space even if the current segment is full.
     ///
-    /// If a record is longer than `record_len`, the log creates a longer segment for it.
+    /// A longer record gets a longer segment when it arrives. So a high [`Self::record_len_max`] alone takes no space.
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
-        let frame_len = FrameLayout::of(record_len + RECORD_HEADER_LEN).len as u64;
-        let least = SEGMENT_HEADER_LEN as u64 + 2 * frame_len + besides + 4 * BLOCK_LEN as u64;
-        let segment_len_min = least.next_multiple_of(BLOCK_LEN as u64).min(self.segment_len);
+        self.short_segments = Some(ShortSegments { segment_len_min: 0, record_len });
+        let segment_len_min = (self.segment_len_for_two_records() + besides).next_multiple_of(BLOCK_LEN as u64);
         self.short_segments = Some(ShortSegments { segment_len_min, record_len });
-        self
+        self.checked()
+    }
+
+    fn segment_len_for_two_records(&self) -> u64 {
+        (SEGMENT_HEADER_LEN + 2 * self.record_frame_len() + 4 * BLOCK_LEN) as u64
     }
 
     /// The minimum length of a segment, in bytes.
@@ -124,16 +114,17 @@ impl Options {
         share.clamp(self.segment_len_min(), self.segment_len)
     }
 
-    /// The maximum [`Batch::cost`] of one batch. Callers must keep batches within this limit. A batch within the limit
-    /// may have to wait for space, but the log will accept it eventually. This holds no matter how full the existing
+    /// The maximum [`Batch::cost`] for which the log grants space in advance, if its segments have their full length. A
+    /// batch within the limit may have to wait for space, but gets it eventually, no matter how full the existing
     /// segments are.
     pub fn batch_cost_max(&self) -> u64 {
         self.segment_len - SEGMENT_HEADER_LEN as u64 - self.waste_max()
     }
 
-    /// Length of a frame with one maximum-length record.
-    fn record_frame_len_max(&self) -> usize {
-        FrameLayout::of(self.record_len_max + RECORD_HEADER_LEN).len
+    /// Length of a frame with the longest record that a segment is sized for.
+    fn record_frame_len(&self) -> usize {
+        let record_len = self.short_segments.map_or(self.record_len_max, |short| short.record_len);
+        FrameLayout::of(record_len + RECORD_HEADER_LEN).len
     }
 
     /// The maximum number of bytes that can be wasted at the end of a segment. Waste has two causes. The next record
@@ -143,8 +134,7 @@ impl Options {
     /// If `short_segments` is set, this bound assumes that no record is longer than `short_segments.record_len`. A
     /// longer record may waste more space. Later batches may then have to wait until one more segment is allocated.
     pub(super) fn waste_max(&self) -> u64 {
-        let usual = self.short_segments.map(|short| FrameLayout::of(short.record_len + RECORD_HEADER_LEN).len);
-        (usual.unwrap_or_else(|| self.record_frame_len_max()) + 2 * BLOCK_LEN) as u64
+        (self.record_frame_len() + 2 * BLOCK_LEN) as u64
     }
 }
 
@@ -157,6 +147,21 @@ pub struct Hold {
     pub bytes_max: u64,
     /// The first snapshot at or after this zxid.
     pub snapshot: Option<Zxid>,
+}
+
+/// The room on the volume of the log. The numbers of bytes are rounded down, by at most a sixteenth.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Room {
+    /// The bytes that are free, that are being purged, or that hold log which no snapshot needs.
+    pub bytes: u64,
+    /// The bytes that the next snapshot may take. They differ from `bytes` if snapshots have a volume of their own.
+    pub snapshot_bytes: u64,
+    /// How many more snapshots the volume of the log must take before the oldest one is purged.
+    pub snapshots_to_come: u64,
+    /// The number of snapshots that a purge keeps, or 0 if there is no purge.
+    pub snapshots_retained: u64,
+    /// Whether the log has no space for another segment, and newer snapshots would free an old one.
+    pub awaits_snapshots: bool,
 }
 
 /// A request to the log core.
@@ -194,7 +199,7 @@ pub enum Command {
     /// Other servers may still need the log records that follow this zxid. Keep those records, even if no local
     /// snapshot needs them. `None` cancels this request.
     ///
-    /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and nothing while the disk is full.
+    /// The log core keeps at most [`KEPT_BYTES_MAX`] bytes for other servers, and only while the volume has room.
     Keep(Option<Zxid>),
     /// Find the size of the log after this zxid. The answer is [`Report::Measured`].
     Measure(Zxid),
@@ -223,7 +228,8 @@ pub enum Report {
     },
     /// Tells the caller how much log space it may use. The caller keeps a running total of the [`Batch::cost`] of the
     /// batches that it admits to the log. The total starts when the log core is opened, and must not exceed
-    /// `admit_through`.
+    /// `admit_through`. The exception is a record that is longer than [`ShortSegments::record_len`]. It waits in the log's
+    /// queue until it has a segment.
     ///
     /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
     /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
@@ -231,9 +237,12 @@ pub enum Report {
     Space {
         /// The limit on the total `Batch::cost` of all admitted batches, in bytes.
         admit_through: u64,
-        /// Whether the device lacks space for another segment. If so, the limit will not grow until space is freed.
+        /// Whether the device lacks space for another segment, and no purge is about to make some. If so, the limit will
+        /// not grow until space is freed.
         full: bool,
     },
+    /// The room on the volume has changed. There is no such report if the disk does not tell its free space.
+    Room(Room),
     /// The answer to [`Command::Measure`].
     Measured {
         /// The zxid in the command.
@@ -241,7 +250,7 @@ pub enum Report {
         /// About how many bytes of the log follow that zxid. `None` if the log does not reach back so far.
         bytes: Option<u64>,
     },
-    /// A snapshot is complete, checked and durable.
+    /// A snapshot is complete and durable.
     SnapshotDone(SnapshotDone),
     /// A snapshot failed and its file was removed. The log continues.
     SnapshotFailed {
@@ -378,18 +387,20 @@ impl fmt::Display for Loss {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::storage::log::format::batch_cost;
 
-    /// The log must eventually accept a record of the maximum length. Otherwise that record would block all later
-    /// writes forever.
+    /// Otherwise such a record would block all later writes forever.
     #[test]
-    fn a_record_of_maximum_length_is_eventually_admitted_with_any_configuration() {
+    fn the_usual_record_is_eventually_admitted_and_a_high_limit_makes_no_segment_longer() {
+        let (usual, besides) = (2 << 20, 4 << 20);
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {
             for segment_len in [0, 4 << 20, 16 << 20, 64 << 20, 1 << 30, u64::MAX] {
-                let options = Options { segment_len, record_len_max, ..Options::default() }.with_extra_space(4 << 20);
-                let longest = batch_cost(options.record_len_max + RECORD_HEADER_LEN);
-                let space = options.batch_cost_max();
-                assert!(longest + (4 << 20) <= space, "{longest} of {space}: {options:?}");
-                assert!(options.segment_len <= SEGMENT_LEN_MAX);
+                let options = Options { segment_len, record_len_max, ..Options::default() };
+                let options = options.with_short_segments(usual, besides);
+                let shortest = Options { segment_len: options.segment_len_within(0), ..options.clone() };
+                let cost = batch_cost(usual.min(record_len_max) + RECORD_HEADER_LEN);
+                assert!(cost + besides <= shortest.batch_cost_max(), "{cost}: {options:?}");
+                assert!(options.segment_len <= segment_len.clamp(9 << 20, SEGMENT_LEN_MAX), "{options:?}");
             }
         }
     }

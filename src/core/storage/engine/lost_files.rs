@@ -168,7 +168,7 @@ impl LogCore {
         disk.sync_directory()?;
         let file = self.guard.open(disk, FileKind::Segment(after.sequence))?;
         self.segments.current = Some(OpenSegment::found(file, after.sequence, disk.len(file)?, true));
-        self.segments.in_use.push((after.sequence, end.zxid));
+        self.segments.use_current(end.zxid);
         (self.frames.end, self.frames.durable, self.frames.synced) = (after, after, after);
         Ok(())
     }

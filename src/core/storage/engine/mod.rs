@@ -22,7 +22,8 @@
 //! a *cost*, an upper bound for its size on disk. The caller may accept batches until their total cost reaches a limit,
 //! which it receives in [`Report::Space`]. The disk blocks up to that limit are already allocated.
 //!
-//! If the next segment cannot be allocated, the report says so, and the log core tries again at every tick.
+//! If the next segment cannot be allocated, the report says so, and the log core tries again at every tick. To avoid
+//! that, the caller takes snapshots sooner when the volume has little [`Room`].
 //!
 //! A failed write or sync of the log is fatal. The one exception is a write that ran out of space, which is retried.
 //! After a fatal error, the log core sends [`Report::Failed`], and then reports and acknowledges nothing more.
@@ -49,6 +50,7 @@ mod pace;
 mod purge;
 mod repair;
 mod replaced_files;
+mod room;
 mod scrub;
 mod segments;
 mod snapshots;
@@ -68,12 +70,13 @@ use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
-    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, ScrubEvent, ShortSegments,
+    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, ScrubEvent, ShortSegments,
 };
 use self::marker::MarkerWriter;
 use self::purge::Purge;
 pub use self::replaced_files::KEPT_SUFFIX;
 use self::replaced_files::ReplacedFiles;
+use self::room::RoomGauge;
 use self::scrub::Scrub;
 use self::segments::Segments;
 use self::snapshots::Snapshots;
@@ -104,6 +107,7 @@ pub struct LogCore {
     frames: Frames,
     segments: Segments,
     space: LogSpace,
+    gauge: RoomGauge,
     controls: Controls,
     guard: Guard,
 
@@ -172,9 +176,9 @@ impl LogCore {
         let now = self.activity.now()?;
         match self.snapshots.job() {
             Some(job) => Some(self.remaining_snapshot_pause(job, now)),
-            // When the disk is full, writes wait until the purge frees space, so the purge must not pause.
-            None if self.space.is_full() => None,
-            // Closing abandons the purge. Its pause would never end, and would delay each read of the last scrub.
+            // Writes may wait until the purge frees space, so the purge must not pause.
+            None if self.is_short_of_room() => None,
+            // Closing abandons the purge. Its pause would never end.
             None if self.is_closing() => None,
             None => self.is_purging().then(|| self.purge.remaining_pause(now)),
         }
@@ -254,6 +258,7 @@ impl LogCore {
 
     fn handle_tick(&mut self) {
         self.space.allow_retry();
+        self.gauge.request();
         self.guard.request_check();
         self.request_emergency_snapshot();
         self.tick_scrub();
@@ -292,6 +297,7 @@ impl LogCore {
             // Let the caller log the loss first, because restoring blocks this thread.
             return Ok(true);
         }
+        self.measure_room(disk);
         // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
         // starve it. The work normally starts while the frame is being written. If the write completed too soon for
         // that, the work starts now, before the next frame.
@@ -358,7 +364,7 @@ impl LogCore {
     /// Closes all files. No I/O may be in flight on them.
     fn close_files(&mut self, disk: &mut dyn Disk) {
         self.stop_purging(disk);
-        self.scrub.interrupt(disk);
+        self.scrub.close_file(disk);
         self.guard.close_all(disk);
         self.segments.forget_files();
         self.marker.forget_file();

@@ -13,6 +13,7 @@ use super::marker::MarkerWriter;
 use super::purge::Purge;
 use super::repair::{RepairedLog, repair};
 use super::replaced_files::ReplacedFiles;
+use super::room::RoomGauge;
 use super::scrub::Scrub;
 use super::segments::{Next, OpenSegment, Segments};
 use super::snapshots::Snapshots;
@@ -23,8 +24,9 @@ use crate::ids::Zxid;
 use crate::storage::blocking::{remove_if_present, sync_now};
 use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
-use crate::storage::log::{LogTail, Position, segment_name};
+use crate::storage::log::{LogTail, Position, segment_name, segment_sequence};
 use crate::storage::retention::covered_segments;
+use crate::storage::snapshot::format::snapshot_name;
 use crate::storage::unrepaired::UnrepairedLog;
 
 impl LogCore {
@@ -51,21 +53,26 @@ impl LogCore {
         guard.read_small_files(disk, None)?;
         guard.request_check();
         disk.sync_directory()?;
+        let files = disk.list()?;
+        let lens = files.iter().filter_map(|file| Some((segment_sequence(&file.name)?, file.len))).collect();
+        let newest = snapshots.last().map(|&zxid| snapshot_name(zxid));
+        let snapshot_len = files.iter().find(|file| Some(&file.name) == newest.as_ref()).map_or(0, |file| file.len);
         let mut core = Self {
             options,
             log_id,
             lifecycle: Lifecycle::Open,
             is_unloaded: false,
             frames: Frames::after(end),
-            segments: Segments::new(current, next, tail.segments),
+            segments: Segments::new(current, next, tail.segments, lens),
             space: LogSpace::new(),
+            gauge: RoomGauge::default(),
             controls: Controls::default(),
             guard,
             background: BackgroundSlot::default(),
             zeroing: Zeroing::new(),
             marker: MarkerWriter::new(marker, tail.marker_counter),
             kept: ReplacedFiles::found(kept, &snapshots),
-            snapshots: Snapshots::new(snapshots),
+            snapshots: Snapshots::new(snapshots, snapshot_len),
             purge: Purge::with_leftovers(leftovers),
             scrub: Scrub::after(end),
             activity: Activity::default(),

@@ -73,6 +73,8 @@ pub(super) struct Purge {
     freeing: Option<(FileId, u64)>,
     /// Whether blocks of a file were freed and the change still needs a sync.
     needs_sync: bool,
+    /// About how many bytes of the chosen snapshots and segments are not freed yet.
+    pending_bytes: u64,
     /// The bytes that the last step has freed.
     freed: u64,
     /// When the purge started its current pause.
@@ -111,6 +113,10 @@ impl Purge {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
+    pub(super) const fn bytes_to_free(&self) -> u64 {
+        self.pending_bytes
+    }
+
     /// The time left in the current pause between two purge steps.
     pub(super) fn remaining_pause(&self, now: Instant) -> Duration {
         let mebibytes = self.freed.min(PIECE_LEN).div_ceil(MIB).max(1) as u32;
@@ -122,10 +128,24 @@ impl Purge {
 impl LogCore {
     /// Selects the files to purge, like Apache's `PurgeTxnLog`: the surplus snapshots, and the segments that none of
     /// the retained snapshots needs.
-    pub(super) fn choose_purge(&mut self, snapshot_len: u64) {
-        self.purge.spare_bytes = if self.options.keeps_log_for_learners { snapshot_len } else { 0 };
+    pub(super) fn choose_purge(&mut self) {
+        self.purge.spare_bytes = if self.options.keeps_log_for_learners { self.snapshots.newest_len } else { 0 };
+        self.choose_snapshots();
+        self.choose_segments(0);
+    }
+
+    /// Gives up the replaced files, and about `bytes` of the log that is kept only for others. It also catches up on a
+    /// purge that a stop has prevented, or that was turned off before this start.
+    pub(super) fn make_room(&mut self, bytes: u64) {
+        self.give_up_kept();
+        self.choose_snapshots();
+        self.choose_segments(bytes);
+    }
+
+    fn choose_snapshots(&mut self) {
         let Some(oldest) = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained) else { return };
         let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
+        self.purge.pending_bytes += surplus as u64 * self.snapshots.newest_len;
         let chosen = &mut self.purge.chosen;
         chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
@@ -134,26 +154,19 @@ impl LogCore {
         let held = self.purge.hold.snapshot.and_then(|from| zxids.filter(|&zxid| zxid >= from).min());
         let held = held.map(snapshot_name);
         self.purge.leftovers.extend(chosen.extract_if(.., |name| Some(&*name) == held.as_ref()));
-        self.choose_segments();
     }
 
     /// Frees space when the disk is full. It purges the segments that were kept only for other servers, even though
     /// those servers still need them.
     pub(super) fn purge_kept(&mut self) {
-        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
-        let was_held = std::mem::take(&mut self.purge.hold) != Hold::default();
-        if (self.purge.kept_after.take().is_some() || was_held) && may_purge {
-            self.choose_segments();
-        }
+        (self.purge.hold, self.purge.kept_after) = (Hold::default(), None);
         self.purge_spare();
     }
 
     /// Purges the segments that were kept only in case a learner returns.
     pub(super) fn purge_spare(&mut self) {
-        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
-        if std::mem::take(&mut self.purge.spare_bytes) > 0 && may_purge {
-            self.choose_segments();
-        }
+        self.purge.spare_bytes = 0;
+        self.choose_segments(0);
     }
 
     /// Purges the segments that only the previous hold has kept, without waiting for the next snapshot.
@@ -164,26 +177,36 @@ impl LogCore {
             self.purge.hold = Hold::default();
         }
         if was_holding && !self.is_rebuilding() && !self.guard.needs_restore() {
-            self.choose_segments();
+            self.choose_segments(0);
         }
     }
 
-    /// The size of the segments that no snapshot needs, and that the hold keeps. Short segments count as whole ones.
-    pub fn held_bytes(&self) -> u64 {
-        let (in_use, Hold { after, bytes_max, .. }) = (&self.segments.in_use, self.purge.hold);
-        let may_purge = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained).is_some();
-        let covered = if may_purge { covered_segments(in_use, self.snapshots.on_disk[0]) } else { 0 };
-        let held = covered.saturating_sub(covered_segments(in_use, after)) as u64;
-        held.min(bytes_max / self.options.segment_len) * self.options.segment_len
+    /// The segments that no retained snapshot needs, oldest first.
+    fn surplus(&self) -> &[(u64, Zxid)] {
+        let (in_use, on_disk) = (&self.segments.in_use, &self.snapshots.on_disk);
+        let may_purge = oldest_retained(on_disk, self.options.snapshots_retained).is_some();
+        &in_use[..if may_purge { covered_segments(in_use, on_disk[0]) } else { 0 }]
     }
 
-    /// Estimates the size of the log after `zxid`, or returns `None` if some of it is purged. Short segments count as
-    /// whole ones.
+    /// The size of the segments that no retained snapshot needs.
+    pub(super) fn surplus_bytes(&self) -> u64 {
+        self.segments.len_of(self.surplus())
+    }
+
+    /// The size of the segments that no snapshot needs, and that the hold keeps.
+    pub fn held_bytes(&self) -> u64 {
+        let Hold { after, bytes_max, .. } = self.purge.hold;
+        let held = self.surplus().get(covered_segments(&self.segments.in_use, after)..).unwrap_or_default();
+        self.segments.len_of(held).min(bytes_max)
+    }
+
+    /// Estimates the size of the log after `zxid`, or returns `None` if some of it is purged.
     pub(super) fn bytes_after(&self, zxid: Zxid) -> Option<u64> {
         let (in_use, end) = (&self.segments.in_use, self.frames.end);
         let at = in_use.iter().rposition(|&(_, base)| base <= zxid)?;
-        let len_of =
-            |&(sequence, _): &(u64, Zxid)| if sequence == end.sequence { end.offset } else { self.options.segment_len };
+        let len_of = |&segment: &(u64, Zxid)| {
+            if segment.0 == end.sequence { end.offset } else { self.segments.len_of(&[segment]) }
+        };
         let (base, last) = (in_use[at].1, in_use.get(at + 1).map_or(end.zxid, |&(_, base)| base));
         // Zxids count records only within one epoch. The first record of a log follows the zxid 0.
         let base = if base == Zxid::ZERO { Zxid::new(zxid.epoch(), 0) } else { base };
@@ -202,21 +225,23 @@ impl LogCore {
     /// Selects the segments to delete. A segment can be deleted once the oldest snapshot covers all its records. If
     /// another server still needs those records, the segment is kept anyway. The segments kept for that reason may take
     /// at most `KEPT_BYTES_MAX` bytes in total. The hold works in the same way, with its own limit.
-    fn choose_segments(&mut self) {
-        let oldest = self.snapshots.on_disk[0];
-        let kept_after = self.purge.kept_after.unwrap_or(Zxid::MAX);
-        let kept_max = (KEPT_BYTES_MAX / self.options.segment_len) as usize;
-        let held_max = (self.purge.hold.bytes_max / self.options.segment_len) as usize;
-        for left in (0..covered_segments(&self.segments.in_use, oldest)).rev() {
-            let [(sequence, _), (_, base), ..] = self.segments.in_use[..] else { break };
-            if base > kept_after && left < kept_max || base > self.purge.hold.after && left < held_max {
+    ///
+    /// The first `lacking` bytes go in any case.
+    fn choose_segments(&mut self, mut lacking: u64) {
+        let Purge { kept_after, spare_bytes, hold, .. } = self.purge;
+        let (mut surplus, mut total) = (self.surplus_bytes(), self.segments.len_of(&self.segments.in_use));
+        for _ in 0..self.surplus().len() {
+            let [oldest, (_, last), ..] = self.segments.in_use[..] else { break };
+            let is_kept = kept_after.is_some_and(|after| last > after) && surplus <= KEPT_BYTES_MAX;
+            let is_held = last > hold.after && surplus <= hold.bytes_max;
+            let is_spare = total - self.segments.len_of(&[oldest]) < spare_bytes;
+            if lacking == 0 && (is_kept || is_held || is_spare) {
                 break;
             }
-            if (self.segments.in_use.len() as u64 - 1) * self.options.segment_len < self.purge.spare_bytes {
-                break;
-            }
+            let (sequence, len) = self.segments.remove_oldest();
             self.purge.chosen.push(segment_name(sequence));
-            self.segments.in_use.remove(0);
+            self.purge.pending_bytes += len;
+            (surplus, total, lacking) = (surplus - len, total - len, lacking.saturating_sub(len));
         }
     }
 
@@ -243,15 +268,18 @@ impl LogCore {
             self.submit_names(disk, NameOperation::Sync, Background::PurgeNames)?;
             return Ok(true);
         }
-        let Some(name) = self.purge.dying.front().cloned() else { return Ok(false) };
+        let Some(name) = self.purge.dying.front().cloned() else {
+            self.purge.pending_bytes = 0;
+            return Ok(false);
+        };
         if let (Some((file, _)), true) = (self.purge.freeing, self.purge.needs_sync) {
             self.submit_background(disk, file, Operation::Sync, Background::PurgeSync)?;
             return Ok(true);
         }
         if let Some(now) = self.activity.now() {
             self.purge.paused_since.get_or_insert(now);
-            // Skip the pause on a full disk, because writes wait for the purge to free space.
-            if !self.purge.remaining_pause(now).is_zero() && !self.space.is_full() {
+            // Skip the pause if room is short, because writes may wait for the purge to free space.
+            if !self.purge.remaining_pause(now).is_zero() && !self.is_short_of_room() {
                 return Ok(false);
             }
         }
@@ -269,6 +297,7 @@ impl LogCore {
         let piece = self.purge.written.next_multiple_of(PIECE_LEN).clamp(PIECE_LEN, PIECE_LEN_MAX);
         self.purge.freed = piece.min(len);
         self.purge.written = self.purge.written.saturating_sub(self.purge.freed);
+        self.purge.pending_bytes = self.purge.pending_bytes.saturating_sub(self.purge.freed);
         // A reader would get zeros for the freed pieces. It frees the whole file when it closes it.
         if len <= piece || self.purge.freeing.is_none() && disk.is_shared(file) {
             disk.close(file);
@@ -311,6 +340,7 @@ impl LogCore {
             Ok(()) | Err(DiskError::NotFound { .. }) => {
                 self.purge.dying.pop_front();
                 self.purge.paused_since = None;
+                self.gauge.request();
                 self.space.allow_retry();
             }
             Err(error) => self.fail(error),

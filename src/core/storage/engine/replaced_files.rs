@@ -9,7 +9,7 @@
 //! The exception is a later snapshot whose history is unrelated to the local history. The files that such a snapshot
 //! replaces are kept, and the earlier set is removed.
 //!
-//! The `.replaced` files are removed once the server has written two more snapshots, or earlier if the disk fills up.
+//! The `.replaced` files are removed once the server has written two more snapshots, or earlier if room is short.
 //! If the replaced files are too large in total, they are not kept at all.
 //!
 //! If the power fails while the files are being renamed, only some of them have the suffix. The next startup adds the
@@ -114,8 +114,8 @@ impl LogCore {
         disk.sync_directory()
     }
 
-    /// Queues the `.replaced` files for removal. The log core calls this when it no longer needs the files, or when the
-    /// disk is full.
+    /// Queues the `.replaced` files for removal. The log core calls this when it no longer needs the files, or when
+    /// room is short.
     pub(super) fn give_up_kept(&mut self) {
         self.purge.choose(&mut self.kept.files);
     }

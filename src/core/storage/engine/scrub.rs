@@ -5,7 +5,8 @@
 //! way the file is renamed, so that neither recovery nor a learner relies on it.
 //!
 //! The log's own writes hide another program's writes from the guard. So the *recent* segments, which the log has
-//! written to since their last check, are read more often, and again before the log closes.
+//! written to since their last check, are read more often. Each new snapshot is read too, unless a newer
+//! one arrives first.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -15,12 +16,13 @@ use super::LogCore;
 use super::background::Background;
 use super::guard::FileKind;
 use super::interface::{Report, ScrubEvent};
+use crate::ids::Zxid;
 use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::log::Position;
 use crate::storage::log::verifier::{Expected, SegmentVerifier};
-use crate::storage::snapshot::{SnapshotReader, SnapshotSource};
+use crate::storage::snapshot::SnapshotReader;
 use crate::time::Instant;
 
 /// The longest time from the start to the first pass. A server that restarts often would otherwise never have one.
@@ -44,13 +46,13 @@ pub(super) struct Scrub {
     pass: Option<Pass>,
     /// The recent segments that wait for their check. They come before the files of the pass.
     recent: VecDeque<FileKind>,
+    /// The newest snapshot, until its first check. It comes last, or frequent snapshots would keep a pass from ending.
+    new_snapshot: Option<Zxid>,
     /// Where the log ended when the recent segments were last chosen.
     checked: Position,
     reading: Option<Reading>,
     /// The bytes that may be read until the next tick.
     budget: u64,
-    /// The state that the caller has offered before it closes the log. It is needed if a recent segment is damaged.
-    offer: Option<Box<dyn SnapshotSource>>,
     /// Set while the caller has no tree to repair from. The log is reopened afterwards, with a new scrub.
     is_stopped: bool,
 }
@@ -89,10 +91,10 @@ impl Scrub {
             schedule: None,
             pass: None,
             recent: VecDeque::new(),
+            new_snapshot: None,
             checked: end,
             reading: None,
             budget: 0,
-            offer: None,
             is_stopped: false,
         }
     }
@@ -101,17 +103,14 @@ impl Scrub {
         self.is_stopped = true;
     }
 
-    pub(super) const fn holds_offer(&self) -> bool {
-        self.offer.is_some()
+    pub(super) const fn check_soon(&mut self, snapshot: Zxid) {
+        self.new_snapshot = Some(snapshot);
     }
 
-    /// Closes the file that is being read. It is read again later. No read may be in flight.
-    pub(super) fn interrupt(&mut self, disk: &mut dyn Disk) {
-        let Some(Reading { kind, is_recent, file, .. }) = self.reading.take() else { return };
-        disk.close(file);
-        match &mut self.pass {
-            Some(pass) if !is_recent => pass.waiting.push_front(kind),
-            _ => self.recent.push_front(kind),
+    /// Closes the file that is being read. No read may be in flight.
+    pub(super) fn close_file(&mut self, disk: &mut dyn Disk) {
+        if let Some(reading) = self.reading.take() {
+            disk.close(reading.file);
         }
     }
 
@@ -184,23 +183,11 @@ impl LogCore {
         }
     }
 
-    /// Takes a state that no emergency needs yet, and keeps it until the recent segments are checked.
-    pub(super) fn hold_offer(&mut self, disk: &mut dyn Disk, source: Box<dyn SnapshotSource>) {
-        if self.options.scrub_interval.is_none() {
-            return;
-        }
-        self.choose_recent_segments();
-        if !self.scrub.recent.is_empty() || self.scrub.reading.as_ref().is_some_and(|reading| reading.is_recent) {
-            self.scrub.interrupt(disk);
-            self.scrub.offer = Some(source);
-        }
-    }
-
     /// Runs the next slice. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_scrub(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let may_read =
             self.scrub.budget > 0 && !self.scrub.is_stopped && self.guard.phase().is_none() && !self.is_rebuilding();
-        if !may_read && !self.scrub.holds_offer() {
+        if !may_read {
             return Ok(false);
         }
         let Some(mut reading) = self.scrub.reading.take() else { return self.open_next_file(disk) };
@@ -250,12 +237,11 @@ impl LogCore {
 
     fn open_next_file(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let recent = self.scrub.recent.pop_front();
-        if recent.is_none() && self.scrub.offer.take().is_some() {
-            return Ok(true);
-        }
-        let Some(kind) = recent.or_else(|| self.scrub.pass.as_mut()?.waiting.pop_front()) else {
-            return self.finish_pass(disk);
-        };
+        let next = recent.or_else(|| match &mut self.scrub.pass {
+            Some(pass) => pass.waiting.pop_front(),
+            None => self.scrub.new_snapshot.take().map(FileKind::Snapshot),
+        });
+        let Some(kind) = next else { return self.finish_pass(disk) };
         if !self.has_file(kind) || recent.is_some() && !self.needed_files()(kind) {
             return Ok(true);
         }
@@ -308,9 +294,6 @@ impl LogCore {
         }
         self.guard.note_damaged_file(kind);
         self.find_losses(disk)?;
-        if let Some(source) = self.scrub.offer.take() {
-            self.snapshots.offer(source);
-        }
         Ok(())
     }
 }

@@ -7,6 +7,7 @@
 //! ([`Options::with_short_segments`](super::Options::with_short_segments)). The log then grows in smaller steps, and a
 //! snapshot frees space sooner.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use super::LogCore;
@@ -35,11 +36,36 @@ pub(super) struct Segments {
     /// The segments in use, oldest first. Each entry holds the segment's sequence number and the zxid before its first
     /// record.
     pub(super) in_use: Vec<(u64, Zxid)>,
+    /// The length of each segment in use, by its sequence number.
+    lens: BTreeMap<u64, u64>,
 }
 
 impl Segments {
-    pub(super) fn new(current: Option<OpenSegment>, next: Next, in_use: Vec<(u64, Zxid)>) -> Self {
-        Self { current, next, retired: Vec::new(), in_use }
+    pub(super) fn new(
+        current: Option<OpenSegment>,
+        next: Next,
+        in_use: Vec<(u64, Zxid)>,
+        lens: BTreeMap<u64, u64>,
+    ) -> Self {
+        Self { current, next, retired: Vec::new(), in_use, lens }
+    }
+
+    /// Adds the current segment to those in use. `base` is the zxid before its first record.
+    pub(super) fn use_current(&mut self, base: Zxid) {
+        let current = self.current.as_ref().expect("a segment is open");
+        self.in_use.push((current.sequence, base));
+        self.lens.insert(current.sequence, current.len);
+    }
+
+    /// Takes the oldest segment out of use. Returns its sequence number and its length.
+    pub(super) fn remove_oldest(&mut self) -> (u64, u64) {
+        let (sequence, _) = self.in_use.remove(0);
+        (sequence, self.lens.remove(&sequence).unwrap_or(0))
+    }
+
+    /// The total length of these entries of `in_use`. A file that another program has purged counts as empty.
+    pub(super) fn len_of(&self, segments: &[(u64, Zxid)]) -> u64 {
+        segments.iter().filter_map(|(sequence, _)| self.lens.get(sequence)).sum()
     }
 
     /// Returns the segment with this sequence number. Only the current segment and, if it is ready, the next one are
@@ -174,11 +200,12 @@ impl LogCore {
             return if begun { self.sync_log(disk, self.frames.durable.zxid) } else { Ok(false) };
         }
         match mem::replace(&mut self.segments.next, Next::Absent) {
-            Next::Absent if can_retry => {}
+            Next::Absent if can_retry && !self.waits_for_room(disk) => {}
             Next::Synced(segment) => {
                 disk.sync_directory()?;
                 self.segments.next = Next::Ready(segment);
                 self.space.record_allocation();
+                self.gauge.request();
                 return Ok(false);
             }
             other => {
@@ -191,6 +218,7 @@ impl LogCore {
             Ok(created) => created,
             Err(DiskError::Full { .. }) => {
                 self.space.record_failed_allocation();
+                self.gauge.request();
                 self.give_up_kept();
                 self.purge_kept();
                 return Ok(false);
@@ -203,8 +231,9 @@ impl LogCore {
             Err(error) => return Err(error),
         };
         self.guard.add(disk, FileKind::Segment(sequence), file, len);
-        self.segments.next =
-            Next::Syncing(OpenSegment { file, sequence, len, zeroed: 0, settled: false, opened: false });
+        // Zeros only make syncs faster.
+        let settled = !self.options.force_sync;
+        self.segments.next = Next::Syncing(OpenSegment { file, sequence, len, zeroed: 0, settled, opened: false });
         self.submit_background(disk, file, Operation::Sync, Background::Reserve)?;
         Ok(true)
     }

@@ -1,14 +1,13 @@
 //! Writes a snapshot one slice at a time, so that log appends can run between the slices.
 //!
-//! A snapshot is written under a temporary name, synced, read back, verified and only then renamed. So every file with
-//! a final snapshot name was once complete on disk. The rename also waits until the log is durable up to the snapshot's
-//! zxid, so the log never ends before a snapshot.
+//! A snapshot is written under a temporary name, synced, and only then renamed. So every file with a final snapshot name
+//! was once complete on disk. The rename also waits until the log is durable up to the snapshot's zxid, so the log never
+//! ends before a snapshot. The scrub reads the new file later, at its own pace ([`super::scrub`]).
 //!
-//! Only a verified snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache kept the
-//! newest snapshots although they were corrupted, and removed the only valid one.
+//! Only a complete snapshot triggers the removal of old files ([`super::purge`]). In ZOOKEEPER-3231, Apache kept the
+//! newest snapshots although a full disk had left them empty, and removed the only valid one.
 //!
-//! A snapshot from the leader is written in the same way. After verification, [`super::install`] replaces the whole state
-//! with it.
+//! A snapshot from the leader is written in the same way. Then [`super::install`] replaces the whole state with it.
 
 use std::time::Duration;
 
@@ -19,10 +18,10 @@ use super::interface::Report;
 use super::pace::Pace;
 use crate::ids::Zxid;
 use crate::storage::blocking::remove_if_present;
-use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
+use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_name, snapshot_name, temporary_name};
-use crate::storage::snapshot::{Growth, SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotReader, SnapshotSource};
+use crate::storage::snapshot::{Growth, SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotSource};
 use crate::time::Instant;
 
 /// A snapshot file is synced each time this many bytes have been written to it. Otherwise cached writes could pile up,
@@ -32,8 +31,6 @@ const SYNC_EVERY: u64 = 8 << 20;
 /// The slice length in bytes for a snapshot that hurries. It is still small enough for recovery to read each slice in
 /// one piece.
 const LONG_SLICE_LEN: usize = 240 << 10;
-/// The part of a snapshot's work that is writing. The rest is reading it back.
-const WRITING_SHARE: f64 = 2.0 / 3.0;
 
 /// The pause between two slices of a snapshot while clients are writing. Without it, the snapshot would slow down the
 /// log, and thus the clients, in two ways. First, each slice competes with the log for the disk. Second, a log sync
@@ -50,6 +47,8 @@ const QUEUED_MAX: usize = 32 << 20;
 pub(super) struct Snapshots {
     /// Zxids of the snapshots in the directory, ascending.
     pub(super) on_disk: Vec<Zxid>,
+    /// The length of the newest one, or 0.
+    pub(super) newest_len: u64,
     /// A requested snapshot whose file is not created yet.
     waiting: Option<Box<dyn SnapshotSource>>,
     /// The state for an emergency snapshot whose file is not created yet.
@@ -58,8 +57,8 @@ pub(super) struct Snapshots {
 }
 
 impl Snapshots {
-    pub(super) fn new(on_disk: Vec<Zxid>) -> Self {
-        Self { on_disk, waiting: None, offered: None, job: None }
+    pub(super) fn new(on_disk: Vec<Zxid>, newest_len: u64) -> Self {
+        Self { on_disk, newest_len, waiting: None, offered: None, job: None }
     }
 
     pub(super) fn request(&mut self, source: Box<dyn SnapshotSource>) {
@@ -82,6 +81,17 @@ impl Snapshots {
     /// Whether a snapshot is in progress or queued.
     pub(super) fn is_busy(&self) -> bool {
         self.job.is_some() || self.waiting.is_some()
+    }
+
+    /// The zxid of the routine snapshot that is in progress or queued.
+    pub(super) fn routine_zxid(&self) -> Option<Zxid> {
+        let running = self.job.as_ref().filter(|job| job.purpose == Purpose::Routine).map(|job| job.info.zxid);
+        running.or_else(|| self.waiting.as_ref().map(|source| source.info().zxid))
+    }
+
+    /// About how many bytes the running snapshot, or else the next one, has yet to write.
+    pub(super) fn bytes_to_write(&self) -> u64 {
+        self.newest_len.saturating_sub(self.job.as_ref().map_or(0, |job| job.writer.offset()))
     }
 
     pub(super) fn job(&self) -> Option<&SnapshotJob> {
@@ -124,7 +134,7 @@ pub(super) struct SnapshotJob {
     unsynced: u64,
     /// The records of the slice being put together.
     payload: Vec<u8>,
-    /// The buffer of the previous write or read, kept for reuse.
+    /// The buffer of the previous write, kept for reuse.
     block: Option<BlockBuf>,
     failure: Option<DiskError>,
     /// When the last I/O for this snapshot was submitted.
@@ -141,17 +151,12 @@ impl SnapshotJob {
 
     /// The finished part of the work, from 0 to 1.
     fn done(&self) -> f64 {
-        let part = |some: u64, all: u64| some as f64 / all.max(1) as f64;
         let SnapshotInfo { sessions, acls, znodes, .. } = self.info;
-        match &self.step {
+        match self.step {
             SnapshotStep::Header | SnapshotStep::Records => {
-                WRITING_SHARE * part(self.writer.records(), sessions + acls + znodes).min(1.0)
+                (self.writer.records() as f64 / (sessions + acls + znodes).max(1) as f64).min(1.0)
             }
-            SnapshotStep::Sync => WRITING_SHARE,
-            SnapshotStep::Check(reader) => {
-                WRITING_SHARE + (1.0 - WRITING_SHARE) * part(reader.offset(), self.writer.offset())
-            }
-            SnapshotStep::Publish | SnapshotStep::Canceled => 1.0,
+            SnapshotStep::Sync | SnapshotStep::Publish | SnapshotStep::Canceled => 1.0,
         }
     }
 }
@@ -163,9 +168,7 @@ enum SnapshotStep {
     Records,
     /// The footer has been written, and the file needs its final sync.
     Sync,
-    /// The snapshot file is being read back and verified.
-    Check(Box<SnapshotReader>),
-    /// The file is verified. The snapshot now waits until the log is durable up to the snapshot's zxid.
+    /// The file is durable. The snapshot now waits until the log is durable up to the snapshot's zxid.
     Publish,
     /// The tree is gone, so the file will never be complete.
     Canceled,
@@ -204,13 +207,10 @@ impl LogCore {
         let work = self.snapshot_slice(disk, &mut job);
         match work {
             Ok(Work::Done) => self.finish_snapshot(disk, job),
-            Ok(work) => {
-                let costs_device = matches!(work, Work::InFlight);
-                if costs_device {
-                    job.slice_at = self.activity.now();
-                }
+            Ok(Work::InFlight) => {
+                job.slice_at = self.activity.now();
                 self.snapshots.job = Some(job);
-                Ok(!costs_device)
+                Ok(false)
             }
             Err(StorageError::Disk(error)) if !matches!(error, DiskError::Full { .. }) => Err(error.into()),
             Err(error) => {
@@ -221,7 +221,7 @@ impl LogCore {
         }
     }
 
-    /// Puts a verified snapshot to use, unless another program has deleted it. Returns whether more work can start
+    /// Puts a complete snapshot to use, unless another program has deleted it. Returns whether more work can start
     /// without waiting for disk I/O to complete.
     fn finish_snapshot(&mut self, disk: &mut dyn Disk, job: SnapshotJob) -> Result<bool, StorageError> {
         if disk.stat(&job.name).map(|named| named.identity) != Some(disk.stat_open(job.file)?.identity) {
@@ -237,17 +237,12 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Drops the state that was offered for an emergency snapshot, unless it can replace the overwritten files. The
-    /// scrub may still find such files.
-    pub(super) fn drop_useless_offer(&mut self, disk: &mut dyn Disk) {
+    /// Drops the state that was offered for an emergency snapshot, unless it can replace the overwritten files.
+    pub(super) fn drop_useless_offer(&mut self) {
         let is_useful = self.snapshots.offered.as_ref().is_some_and(|source| {
             !self.is_rebuilding() && self.overwritten_file().is_some_and(|(zxid, _)| source.info().zxid >= zxid)
         });
-        if let Some(source) = self.snapshots.offered.take_if(|_| !is_useful)
-            && !self.is_rebuilding()
-        {
-            self.hold_offer(disk, source);
-        }
+        self.snapshots.offered.take_if(|_| !is_useful);
     }
 
     fn log_growth(&self) -> Growth {
@@ -351,7 +346,7 @@ impl LogCore {
             Pace::Behind => self.activity.slice_len(SNAPSHOT_SLICE_LEN..=LONG_SLICE_LEN),
             Pace::FarBehind | Pace::Awaited => LONG_SLICE_LEN,
         };
-        match &mut job.step {
+        match job.step {
             SnapshotStep::Header | SnapshotStep::Records => {
                 let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
                 let offset = job.writer.offset();
@@ -377,50 +372,15 @@ impl LogCore {
                 Ok(Work::InFlight)
             }
             SnapshotStep::Sync => {
-                let name = job.name.clone();
-                job.step = SnapshotStep::Check(Box::new(SnapshotReader::of_file(name, job.file, job.info.zxid)));
+                job.step = SnapshotStep::Publish;
                 self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
                 Ok(Work::InFlight)
-            }
-            SnapshotStep::Check(reader) => {
-                // Reading is cheaper than writing, so its slices are longer.
-                let piece_len = (2 * len).next_multiple_of(BLOCK_LEN);
-                if let Some((offset, len)) = reader.wants(job.writer.offset(), piece_len)? {
-                    let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
-                    block.resize(len);
-                    let operation = Operation::Read { offset, block };
-                    self.submit_background(disk, job.file, operation, Background::SnapshotRead)?;
-                    return Ok(Work::InFlight);
-                }
-                self.background.use_slice();
-                while !reader.is_complete() && reader.wants(job.writer.offset(), piece_len)?.is_none() {
-                    reader.next_frame_or_header(disk)?;
-                }
-                if reader.is_complete() {
-                    if reader.info() != job.info || reader.offset() != job.writer.offset() {
-                        let what = "the data read back differs from the data written";
-                        return Err(StorageError::damaged(reader.name(), 0, what));
-                    }
-                    job.step = SnapshotStep::Publish;
-                }
-                Ok(Work::Again)
             }
             SnapshotStep::Canceled => unreachable!("a canceled snapshot gets no slice"),
             SnapshotStep::Publish if matches!(job.purpose, Purpose::Install { .. }) => Ok(Work::Done),
             SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::InFlight),
             SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::InFlight } else { Work::Done }),
         }
-    }
-
-    /// Handles a completed read of the snapshot file, and passes the data to the verifier.
-    pub(super) fn complete_snapshot_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
-        let (Some(job), Some(block)) = (&mut self.snapshots.job, block) else { return };
-        match (result, &mut job.step) {
-            (Ok(()), SnapshotStep::Check(reader)) => reader.feed(block.bytes()),
-            (Ok(()), _) => panic!("a snapshot was read before its verification started"),
-            (Err(error), _) => return self.fail(error),
-        }
-        job.block = Some(block);
     }
 
     pub(super) fn complete_snapshot(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
@@ -462,8 +422,11 @@ impl LogCore {
             self.reports.push_back(Report::SnapshotDone(done));
         }
         self.guard.request_check();
+        self.scrub.check_soon(done.zxid);
         self.count_later_snapshot();
-        self.choose_purge(done.len);
+        self.snapshots.newest_len = done.len;
+        self.choose_purge();
+        self.gauge.request();
     }
 
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {
@@ -506,8 +469,6 @@ impl LogCore {
 enum Work {
     /// An operation is in flight, or the snapshot must wait for other work.
     InFlight,
-    /// The next slice of work can start immediately.
-    Again,
     /// The snapshot can be published.
     Done,
 }

@@ -109,7 +109,11 @@ impl LogSpace {
 
     /// Returns a `Report::Space` if one is due. `available` is the log space, in bytes, that is left for appends. A
     /// report is due on request, or when that space has changed significantly since the last report.
-    fn take_report(&mut self, available: u64, options: &Options) -> Option<Report> {
+    ///
+    /// While the log core `may_get_space` by itself, it does not begin to report a full disk. Writes then wait instead of
+    /// being refused.
+    fn take_report(&mut self, available: u64, may_get_space: bool, options: &Options) -> Option<Report> {
+        let is_full = self.is_full && (self.reported.is_full || !may_get_space);
         let admit_through = self.consumed + available;
         let reported = self.reported.admit_through;
         // When space is scarce, report even a small increase, because it can unblock waiting writes.
@@ -117,12 +121,12 @@ impl LogSpace {
         let has_grown = admit_through >= reported + options.segment_len / 16 || is_scarce && admit_through > reported;
         let is_due = mem::take(&mut self.is_report_due);
         let is_revoked = self.copies_on_write && admit_through < reported;
-        if !(has_grown || is_revoked || is_due || self.is_full != self.reported.is_full) {
+        if !(has_grown || is_revoked || is_due || is_full != self.reported.is_full) {
             return None;
         }
         let admit_through = if is_revoked { admit_through } else { admit_through.max(reported) };
-        self.reported = Reported { admit_through, is_full: self.is_full };
-        Some(Report::Space { admit_through, full: self.is_full })
+        self.reported = Reported { admit_through, is_full };
+        Some(Report::Space { admit_through, full: is_full })
     }
 }
 
@@ -143,7 +147,9 @@ impl LogCore {
             (Some(space), None) | (None, Some(space)) => space,
             (None, None) => 0,
         };
-        if let Some(report) = self.space.take_report(space, &self.options) {
+        let is_allocating = self.space.may_retry() || self.segments.has_next();
+        let may_get_space = (self.is_making_room() || is_allocating) && !self.frames.is_refused();
+        if let Some(report) = self.space.take_report(space, may_get_space, &self.options) {
             self.reports.push_back(report);
         }
     }

@@ -5,8 +5,10 @@ mod hold;
 mod lost;
 mod replaced_files;
 mod retention;
+mod room;
 mod scrub;
 mod short;
+mod unsynced;
 mod write_retry;
 
 use super::*;
@@ -151,7 +153,8 @@ impl Rig {
     }
 
     fn last_report(&self) -> &Report {
-        let reported = |report: &&Report| !matches!(report, Report::Space { .. } | Report::Durable { .. });
+        let reported =
+            |report: &&Report| !matches!(report, Report::Space { .. } | Report::Room(_) | Report::Durable { .. });
         self.reports.iter().rev().find(reported).expect("the core sent a report")
     }
 

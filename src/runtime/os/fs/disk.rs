@@ -56,6 +56,9 @@
 //! reached the device. The server must not mistake that data for durable, so `drop_cache` evicts a file from the cache
 //! before it is read.
 //!
+//! **With `forceSync=no`**, the server chooses the page cache itself, so that a write does not wait for the device. The
+//! few durable writes then go through the ring, because a blocking sync would hold up the log.
+//!
 //! **Two folders.** The snapshots and the log may be in separate folders ([`Options::snapshot_folder`]). A file's name
 //! then determines which folder it belongs in ([`is_beside_snapshots`]). At startup, each folder is locked and tested,
 //! and gets its own method for durable writes.
@@ -554,14 +557,23 @@ impl Disk for DataDisk {
         let folder = self.folder_of(name);
         let of = &self.folders[folder];
         let file = of.open_options().open(of.join(name)).map_err(|error| disk_error("open", name, 0, &error))?;
+        // A file that is open already holds only this process's writes, and a sync could wait long for them.
+        if !of.direct && !self.files.values().any(|open| open.name == name) {
+            file.sync_data().map_err(|error| disk_error("sync", name, 0, &error))?;
+        }
         if !of.direct {
-            drop_cache(&file).map_err(|error| disk_error("sync", name, 0, &error))?;
+            drop_cache(&file);
         }
         Ok(self.adopt(folder, name, file))
     }
 
     fn free_bytes(&mut self) -> u64 {
         free_bytes(self.folders[0].directory())
+    }
+
+    fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
+        let [log, snapshots] = &self.folders[..] else { return None };
+        (log.device != snapshots.device).then(|| free_bytes(snapshots.directory()))
     }
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {

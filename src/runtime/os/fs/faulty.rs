@@ -137,6 +137,10 @@ impl<D: Disk> Disk for FaultyDisk<D> {
         self.disk.free_bytes()
     }
 
+    fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
+        self.disk.free_bytes_for_snapshots()
+    }
+
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         self.disk.len(file)
     }

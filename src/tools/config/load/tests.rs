@@ -164,7 +164,7 @@ fn every_supported_key_takes_effect() {
     assert_eq!((&cores.shards, cores.replica, cores.log), (&vec![Some(2), Some(3)], Some(1), Some(0)));
     assert_eq!(replica.shards, 2);
     let large = with("jute.maxbuffer=20000000").load().unwrap().server.storage;
-    assert!(large.record_len_max == 40_000_000 && large.segment_len > 80_000_000, "two of the longest records fit");
+    assert!(large.record_len_max == 40_000_000 && large.segment_len == 64 << 20, "the limit makes no segment longer");
 }
 
 #[test]

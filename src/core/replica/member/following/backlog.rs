@@ -82,7 +82,7 @@ impl Backlog {
     /// Appends as many waiting batches as fit into the log. The remaining batches are not acknowledged. If they wait
     /// too long, the leader disconnects this follower.
     pub(super) fn append_backlog(&mut self, common: &mut Common) {
-        while let Some((batch, records)) = self.queued.pop_front_if(|(batch, _)| common.space().fits(batch.cost())) {
+        while let Some((batch, records)) = self.queued.pop_front_if(|(batch, _)| common.has_space_for_batch(batch)) {
             self.unwritten.extend((!self.has_caught_up).then(|| (batch.last(), batch.cost())));
             common.append(batch, records);
         }

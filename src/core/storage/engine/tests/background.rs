@@ -214,19 +214,13 @@ fn a_snapshot_pauses_between_slices_while_clients_write() {
             has_rest,
             "{records} records a frame, full disk {is_full}: {pause:?} between two slices"
         );
-        // Verifying the snapshot is faster than writing it: verification reads larger pieces, and checking a piece
-        // needs no further I/O.
-        let check = now.since(*slices.last().expect("several"));
-        let writing = slices[slices.len() - 1].since(slices[0]);
-        assert!(!has_rest || check < writing * 3 / 4, "written in {writing:?}, checked in {check:?}");
     }
 }
 
-/// To save memory, the log core releases a snapshot's tree version before it verifies the snapshot file. While the core
-/// holds that version, the server cannot free old data that clients have since overwritten. Verification may take as
-/// long as writing the file, so holding the version would keep that data much longer.
+/// While the log core holds a snapshot's tree version, the server cannot free old data that clients have since
+/// overwritten. The final sync may take long, so the version must go before it.
 #[test]
-fn a_snapshot_releases_its_tree_version_before_verification() {
+fn a_snapshot_releases_its_tree_version_before_its_final_sync() {
     struct Paused {
         numbers: Numbers,
         _version: Arc<()>,
@@ -250,13 +244,13 @@ fn a_snapshot_releases_its_tree_version_before_verification() {
         let before = rig.disk.history().len();
         rig.core.step(&mut rig.disk);
         rig.disk.wait(true, &mut done).expect("no fault");
-        if rig.disk.history()[before..].iter().any(|line| line.starts_with("read snapshot")) {
+        if rig.disk.history()[before..].iter().any(|line| line.starts_with("sync snapshot")) {
             checked += 1;
             assert_eq!(Arc::strong_count(&version), 1, "the tree version is still held");
         }
         done.drain(..).for_each(|completion| rig.core.complete(completion));
     }
-    assert!(checked > 0, "the snapshot was not read back: {:?}", rig.disk.history());
+    assert!(checked > 0, "the snapshot was not synced: {:?}", rig.disk.history());
 }
 
 /// Background work must run between log frames, even if the log core is never idle. This test keeps the core busy in

@@ -94,7 +94,8 @@ fn a_member_keeps_as_much_log_as_its_snapshot_is_long_until_the_disk_is_full() {
         go_on(&mut rig);
         go_on(&mut rig);
         rig.core.handle(Command::Keep(None));
-        rig.core.choose_purge(rig.core.bytes_after(Zxid(300)).expect("it is kept"));
+        rig.core.snapshots.newest_len = rig.core.bytes_after(Zxid(300)).expect("it is kept");
+        rig.core.choose_purge();
         rig.settle();
         assert_eq!(read(&rig.disk, 350, 600).is_ok(), keeps_log_for_learners);
         read(&rig.disk, 0, 600).expect_err("a snapshot is shorter than the whole log");

@@ -107,26 +107,42 @@ fn one_pass_repairs_all_files_at_once() {
 }
 
 #[test]
-fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_soon_or_at_shutdown() {
-    for is_closed in [false, true] {
-        let mut scrubbed = Scrubbed::new();
-        scrubbed.wait(HOUR / 60);
-        scrubbed.rig.append(1);
-        scrubbed.rig.core.step(&mut scrubbed.rig.disk);
-        scrubbed.rig.disk.damage(&segment_name(5), |bytes| bytes[BLOCK_LEN..2 * BLOCK_LEN].fill(7));
-        scrubbed.rig.settle();
-        assert!(recovered(&scrubbed.rig.disk).is_err() && scrubbed.rig.durable() == 71, "the guard has noticed it");
-        if is_closed {
-            offer(&mut scrubbed.rig);
-            scrubbed.rig.core.handle(Command::Close);
-            scrubbed.rig.settle();
-            assert_eq!(scrubbed.rig.reports.last(), Some(&Report::Closed));
-        } else {
-            scrubbed.wait(HOUR / 30);
-        }
-        assert_eq!(scrubbed.findings(), (vec![segment_name(5)], vec![segment_name(5)], 0));
-        scrubbed.assert_recovers();
-    }
+fn an_overwrite_that_the_logs_own_writes_hide_is_repaired_soon() {
+    let mut scrubbed = Scrubbed::new();
+    scrubbed.wait(HOUR / 60);
+    scrubbed.rig.append(1);
+    scrubbed.rig.core.step(&mut scrubbed.rig.disk);
+    scrubbed.rig.disk.damage(&segment_name(5), |bytes| bytes[BLOCK_LEN..2 * BLOCK_LEN].fill(7));
+    scrubbed.rig.settle();
+    assert!(recovered(&scrubbed.rig.disk).is_err() && scrubbed.rig.durable() == 71, "the guard has noticed it");
+    scrubbed.wait(HOUR / 30);
+    assert_eq!(scrubbed.findings(), (vec![segment_name(5)], vec![segment_name(5)], 0));
+    scrubbed.assert_recovers();
+}
+
+#[test]
+fn a_new_snapshot_is_read_by_the_scrub_alone_and_a_stop_reads_nothing() {
+    let mut scrubbed = Scrubbed::new();
+    let reads = |rig: &Rig| rig.disk.history().iter().filter(|line| line.starts_with("read ")).count();
+    scrubbed.rig.append(1);
+    scrubbed.rig.settle();
+    // Without a tick, the log is idle and the scrub has no budget.
+    scrubbed.rig.core.set_time(scrubbed.now + Duration::from_secs(1));
+    let (before, zxid) = (reads(&scrubbed.rig), Zxid(scrubbed.rig.next - 1));
+    scrubbed.rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid, given: 0 })));
+    scrubbed.rig.settle();
+    assert_eq!((scrubbed.rig.core.snapshots().last(), reads(&scrubbed.rig)), (Some(&zxid), before));
+    scrubbed.rig.disk.rot(&snapshot_name(zxid), BLOCK_LEN + 100, 1);
+    scrubbed.wait(Duration::from_secs(2));
+    assert_eq!(scrubbed.findings(), (vec![snapshot_name(zxid)], vec![snapshot_name(zxid)], 0));
+    scrubbed.assert_recovers();
+
+    let before = reads(&scrubbed.rig);
+    scrubbed.rig.append(1);
+    offer(&mut scrubbed.rig);
+    scrubbed.rig.core.handle(Command::Close);
+    scrubbed.rig.settle();
+    assert_eq!((scrubbed.rig.reports.last(), reads(&scrubbed.rig)), (Some(&Report::Closed), before));
 }
 
 #[test]

@@ -36,6 +36,14 @@ pub struct Options {
     pub locks: Vec<Arc<FolderLock>>,
 }
 
+impl Options {
+    /// The options for a log that does not sync its writes (`forceSync=no`).
+    #[must_use]
+    pub fn without_syncs(self) -> Self {
+        Self { direct: false, durability: Some(Durability::WriteThrough), ..self }
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self { io: Choice::Auto, direct: true, durability: None, snapshot_folder: None, locks: Vec::new() }
@@ -73,6 +81,8 @@ impl Durability {
 /// The log folder or the snapshot folder.
 pub(super) struct LockedFolder {
     pub(super) path: PathBuf,
+    /// The number of the file system (`st_dev`).
+    pub(super) device: u64,
     pub(super) direct: bool,
     pub(super) durability: Durability,
     /// Whether directory entries have changed since the last sync.
@@ -107,6 +117,7 @@ impl LockedFolder {
         let device = lock.directory().metadata().map_err(failed("reading its metadata"))?.dev();
         Ok(Self {
             path: folder.to_owned(),
+            device,
             direct: options.direct,
             durability: options.durability.unwrap_or_else(|| Durability::of_device(device)),
             is_changed: true,
@@ -225,7 +236,8 @@ pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
     }
 }
 
-/// Drops a file from the page cache, so that the next read comes from the device.
+/// Drops a file from the page cache, so that the next read comes from the device. Pages that are not written back stay.
+/// A killed server may have left such pages, so sync its files first.
 ///
 /// This prevents data loss after a failed sync. When a sync fails, the kernel marks the written pages as clean,
 /// although they are not on disk. Syncing again does not help, because a sync skips clean pages. If the pages stayed
@@ -233,11 +245,8 @@ pub(crate) fn is_same(one: &Path, other: &Path) -> bool {
 /// data.
 ///
 /// Some file systems (tmpfs) cannot drop cached pages. That is harmless, because they have no device.
-pub(super) fn drop_cache(file: &File) -> io::Result<()> {
-    // A killed server may have left valid data that is not synced yet. Sync it before dropping the cache.
-    file.sync_data()?;
+pub(super) fn drop_cache(file: &File) {
     let _ = fadvise(file, 0, None, Advice::DontNeed);
-    Ok(())
 }
 
 /// Disables copy-on-write for a new file on btrfs. Otherwise overwriting reserved blocks can fail for lack of space.

@@ -1,0 +1,71 @@
+//! Tests how the log core measures the room on its volume, and makes room before it runs out.
+
+use super::*;
+
+const CAPACITY: u64 = 2 << 20;
+
+fn rig_with(options: Options) -> Rig {
+    let disk = SimDisk::new(7);
+    disk.set_capacity(Some(CAPACITY));
+    Rig::over(disk, options)
+}
+
+/// Appends some segments of records, and then takes a snapshot.
+fn go_on(rig: &mut Rig) {
+    for _ in 0..20 {
+        rig.append(1);
+        rig.core.handle(Command::Tick);
+        rig.settle();
+    }
+    let zxid = Zxid(rig.next - 1);
+    rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid, given: zxid.0 - 10 })));
+    rig.settle();
+}
+
+fn room(rig: &Rig) -> Room {
+    let room = |report: &Report| if let Report::Room(room) = report { Some(*room) } else { None };
+    rig.reports.iter().rev().find_map(room).expect("the disk tells its free space")
+}
+
+#[test]
+fn log_that_is_kept_for_others_counts_as_room_and_goes_before_the_disk_is_full() {
+    let hold = Hold { after: Zxid::ZERO, bytes_max: u64::MAX, snapshot: None };
+    for keep in [Command::Keep(Some(Zxid::ZERO)), Command::Hold(hold)] {
+        let mut rig = rig_with(options());
+        rig.core.handle(keep);
+        (0..60).for_each(|_| go_on(&mut rig));
+        let is_trouble = |it: &&Report| matches!(it, Report::Space { full: true, .. } | Report::SnapshotFailed { .. });
+        assert_eq!(rig.reports.iter().find(is_trouble), None);
+        assert!(rig.disk.used() > CAPACITY * 3 / 4, "only {} bytes are kept", rig.disk.used());
+        assert!(room(&rig).bytes > CAPACITY * 3 / 4, "{:?}", room(&rig));
+    }
+}
+
+#[test]
+fn a_volume_that_filled_without_purging_is_freed_once_purging_is_on() {
+    let mut rig = rig_with(Options { snapshots_retained: 0, ..options() });
+    (0..10).for_each(|_| go_on(&mut rig));
+    assert_eq!((room(&rig).snapshots_retained, rig.core.snapshots().len()), (0, 10));
+    let (disk, used) = (rig.disk.restart(), rig.disk.used());
+    disk.set_capacity(Some(used));
+    let mut rig = Rig::over(disk, options());
+    rig.core.handle(Command::Tick);
+    rig.settle();
+    assert!(rig.disk.used() < used / 2, "{} of {used} bytes are left", rig.disk.used());
+}
+
+#[test]
+fn a_disk_does_not_count_as_full_while_a_purge_makes_room() {
+    let mut rig = rig_with(options());
+    rig.core.handle(Command::Keep(Some(Zxid::ZERO)));
+    (0..10).for_each(|_| go_on(&mut rig));
+    // No tick comes, so the next allocation fails.
+    rig.disk.set_capacity(Some(rig.disk.used()));
+    for _ in 0..20 {
+        rig.append(1);
+        rig.settle();
+    }
+    assert!(rig.disk.history().iter().any(|line| line.contains(".purged")));
+    assert!(!rig.reports.iter().any(|report| matches!(report, Report::Space { full: true, .. })));
+    assert_eq!(rig.durable(), rig.next - 1);
+}
