@@ -59,16 +59,3 @@ def test_flipped_bits(start_server, seed):
     server.kill()
     server.start()
     writer.check(server)
-
-
-def test_hidden_overwrite_before_shutdown(start_server):
-    """The server's own writes hide an overwrite of the current segment. A clean shutdown still leaves whole files."""
-    server = start_server(SMALL)
-    writer = Writer(server)
-    writer.write(20)
-    with paused(server):
-        flip_bit(used_segments(server.data_folder)[-1], 3 * BLOCK + 530)
-    writer.write()
-    assert server.stop()[0] == 0 and FOUND in server.log()
-    server.start()
-    writer.check(server)

@@ -1,0 +1,211 @@
+"""With the default settings, the server's own files never fill a volume that is large enough for its tree."""
+
+import os
+import re
+import shutil
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from tests.system import ROOT
+from tests.system.faults.helpers import MIB
+from tests.system.lib.bench import bench, writes, writing
+from tests.system.lib.client import OK, SYSTEM_ERROR, Client
+from tests.system.lib.commands import zoo_server
+from tests.system.lib.damage import data_files
+from tests.system.lib.ensemble import SAMPLE_CONFIG
+from tests.system.lib.frames import Op, set_data_body
+from tests.system.lib.wait import wait_for
+
+pytestmark = pytest.mark.mounts
+
+BLOCK = 4096
+PATIENCE = 900
+HUGE_REQUESTS = {"jute.maxbuffer": 512 * MIB}
+full = pytest.mark.full
+
+
+def overwrite(server, count, size, window=1, znodes=1):
+    """Overwrites znodes in turn, with `window` writes in flight. None may be refused."""
+    value, paths = os.urandom(size), [f"/value{number}" for number in range(znodes)]
+    with Client(server) as client:
+        for path in paths:
+            client.create(path)
+        for start in range(0, count, 200):
+            bodies = [set_data_body(paths[number % znodes], value, -1) for number in range(start, min(count, start + 200))]
+            assert {response.err for response in client.ask_all(Op.SET_DATA, bodies, window)} == {OK}, f"after {start} writes"
+
+
+def check_never_full(*servers):
+    for server in servers:
+        assert not re.search("disk is full|no disk space|snapshot failed", server.log()), server.name
+
+
+@pytest.mark.parametrize(
+    ("megabytes", "count", "size", "window", "znodes"),
+    [
+        pytest.param(64, 20_000, 100, 1, 1, id="heartbeats"),
+        pytest.param(64, 3000, 100_000, 100, 1, id="pipelined"),
+        # The guide's smallest volume: eight snapshots and 64 MiB.
+        pytest.param(8 * 24 + 64, 5000, MIB // 8, 100, 8 * 24, id="smallest"),
+        pytest.param(512, 2500, 400_000, 1, 1, id="large", marks=full),
+    ],
+)
+def test_writes_of_many_times_the_volume(start_server, mount, megabytes, count, size, window, znodes):
+    server = start_server({"dataDir": mount("tmpfs", megabytes)})
+    overwrite(server, count, size, window, znodes)
+    check_never_full(server)
+    server.kill()
+    server.start()
+    with Client(server) as client:
+        assert len(client.get("/value0").data) == size
+
+
+@pytest.mark.parametrize(("snapshots", "log"), [(200, 4 * 20 + 64), (4 * 20 + 8, 1000)])
+def test_log_on_its_own_volume(start_server, mount, snapshots, log):
+    """The tree has 20 MiB. The log's volume need not have room for snapshots."""
+    server = start_server({"dataDir": mount("tmpfs", snapshots), "dataLogDir": mount("tmpfs", log)})
+    overwrite(server, 8 * log * 2, MIB // 8, 100, 8 * 20)
+    check_never_full(server)
+
+
+def test_members_share_a_volume(new_ensemble, mount):
+    disk = mount("tmpfs", 3 * 64)
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={number: f"{disk}/{number}" for number in (1, 2, 3)})
+    ensemble.start()
+    overwrite(ensemble[ensemble.leader()], 3000, 100_000, 8)
+    check_never_full(*ensemble.members.values())
+
+
+def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):
+    """The log is kept for the archive only while there is room."""
+    store = tmp_path / "store"
+    store.mkdir()
+    server = start_server({"dataDir": mount("tmpfs", 256), "zoo.backup.store": store, "zoo.backup.interval": "1s"})
+    overwrite(server, 1, 100)
+    wait_for("the archive has begun", lambda: any(store.iterdir()))
+    store.rename(tmp_path / "away")
+    store.touch()
+    overwrite(server, 6000, MIB // 8, 100, 8 * 20)
+    check_never_full(server)
+
+
+def test_purging_is_turned_off_and_on(new_server, mount):
+    """The operator is told how the log grows. Once the volume is full, removing the key is enough."""
+    disk = mount("tmpfs", 64)
+    server = new_server({"dataDir": disk, "autopurge.purgeInterval": 0})
+    server.start()
+    check = zoo_server("run", server.config_file, "--check")
+    assert check.returncode == 0 and "340 MiB a day" in check.stdout + check.stderr and "340 MiB a day" in server.log()
+    with Client(server) as client:
+        wait_for("a refusal", lambda: client.set("/", bytes(100_000)).err == SYSTEM_ERROR, every=0)
+    assert not data_files(disk, "snapshot."), "without purging, more snapshots would only take space"
+    server.stop()
+    del server.keys["autopurge.purgeInterval"]
+    server.start()
+
+    def accepts_write():
+        with Client(server) as client:
+            return client.set("/", bytes(100_000)).err == OK
+
+    wait_for("a write", accepts_write)
+    overwrite(server, 2000, 100_000)
+
+
+def test_high_limits_reserve_nothing(start_server, mount):
+    keys = "globalOutstandingLimit maxCnxns maxClientCnxns commitLogCount snapCount snapSizeLimitInKb maxResponseCacheSize"
+    disks = [mount("tmpfs", 4096), mount("tmpfs", 4096)]
+    high = HUGE_REQUESTS | dict.fromkeys(keys.split(), 1 << 30)
+    servers = [start_server({"dataDir": disks[0]}), start_server({"dataDir": disks[1]} | high)]
+    for server, disk in zip(servers, disks):
+        overwrite(server, 20, 100)
+        wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) == 2)
+        assert shutil.disk_usage(disk).used < 129 * MIB
+    usual, raised = (int(open(f"/proc/{server.pid}/statm").read().split()[1]) * BLOCK for server in servers)
+    assert raised < usual + 16 * MIB
+
+
+@pytest.mark.parametrize("members", [1, 3])
+def test_a_long_write_gets_its_segment_or_is_refused_alone(new_ensemble, start_server, mount, members):
+    """Segments have about 8 MiB here. The client of an ensemble is on a follower."""
+    if members == 1:
+        servers = [start_server(HUGE_REQUESTS | {"dataDir": mount("tmpfs", 128)})]
+    else:
+        ensemble = new_ensemble(config=SAMPLE_CONFIG | HUGE_REQUESTS, folders={number: mount("tmpfs", 128) for number in (1, 2, 3)})
+        ensemble.start()
+        servers = sorted(ensemble.members.values(), key=lambda member: member.mode())
+    value = os.urandom(20 * MIB)
+    with Client(servers[0]) as client:
+        assert client.create("/long", value).err == OK
+        assert client.create("/longer", bytes(70 * MIB)).err == SYSTEM_ERROR
+        assert client.create("/short").err == OK
+    assert "half of the free disk space" in servers[-1].log()
+    for server in servers:
+        server.kill()
+        server.start()
+        with Client(server) as client:
+            client.sync()
+            assert client.get("/long").data == value and client.get("/longer").data is None
+
+
+@full
+@pytest.mark.ext4
+@pytest.mark.parametrize(
+    ("megabytes", "size", "window", "znodes"), [pytest.param(256, 100, 1, 1, id="lone"), pytest.param(2048, MIB // 8, 16, 1024, id="large")]
+)
+def test_an_ensemble_writes_five_times_its_volumes(new_ensemble, mount, megabytes, size, window, znodes):
+    """A follower is paused twice: briefly, and until the leader has dropped it."""
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={number: f"{mount('ext4', megabytes)}/data" for number in (1, 2, 3)})
+    ensemble.start()
+    term, leader = ensemble.term(), ensemble[ensemble.leader()]
+    follower = next(number for number in ensemble.ids if number != leader.identity)
+    count = 5 * megabytes * MIB // max(size, BLOCK)
+    with ThreadPoolExecutor() as pool:
+        load = pool.submit(overwrite, leader, count, size, window, znodes)
+
+        def wait(what, condition):
+            wait_for(what, lambda: load.done() or condition(), PATIENCE, every=0.1)
+
+        for begin, end in (0.2, 0.22), (0.4, 0.7):
+            wait("the writes go on", lambda begin=begin: writes(leader) > begin * count)
+            ensemble.pause(follower)
+            wait("the writes go on without the follower", lambda end=end: writes(leader) > end * count)
+            ensemble.resume(follower)
+        load.result()
+    ensemble.wait_settled()
+    assert ensemble.term() == term
+    check_never_full(*ensemble.members.values())
+
+
+def planned_bytes(row):
+    """The last cell of this row of the plan in "Disk space"."""
+    guide = (ROOT / "src/guide/operate/disk.md").read_text()
+    return float(re.search(rf"^\| {re.escape(row)} \|.* ([\d.]+) GB \|$", guide, re.MULTILINE)[1]) * 1e9
+
+
+@full
+@pytest.mark.quiet
+@pytest.mark.parametrize(
+    ("row", "connections", "outstanding", "size", "znodes"),
+    [
+        ("A small tree; one write at a time", 1, 1, 100, 100),
+        ("A small tree; pipelined writes", 32, 32, 100, 100),
+        ("A million znodes; pipelined writes", 32, 32, 100, 1_000_000),
+        ("1,000 znodes of 100 KB", 16, 4, 100_000, 1000),
+    ],
+)
+def test_the_plan_of_the_guide(start_server, mount, row, connections, outstanding, size, znodes):
+    """The largest use of the disk is within the plan, and not far below it."""
+    disk = mount("tmpfs", 16 << 10)
+    server, load = start_server({"dataDir": disk}), ("--connections", connections, "--outstanding", outstanding, "--data", size)
+    bench([server], "set", *load, "--keys", znodes, "--prepare-only")
+    uses, last = [], int(server.mntr()["zk_cnt_snapshottime"]) + 8
+
+    def has_ended():
+        uses.append(shutil.disk_usage(disk).used)
+        return int(server.mntr()["zk_cnt_snapshottime"]) >= last and len(uses) > 500
+
+    with writing([server], *load, "--keys", znodes, "--reuse"):
+        wait_for("eight snapshots", has_ended, PATIENCE)
+    print(f"{row}: at most {max(uses) / 1e9:.2f} GB")
+    assert planned_bytes(row) / 2 < max(uses) <= planned_bytes(row)
