@@ -9,7 +9,7 @@ import pytest
 
 from tests.system.faults.test_lost_files import SMALL, Writer
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import BLOCK, damaged_files, data_files, flip_bit, used_length, used_segments
+from tests.system.lib.damage import damaged_files, data_files, flip_bit, used_length, used_segments
 from tests.system.lib.wait import wait_for
 
 PASS = "the scrub has read all data files"

@@ -59,8 +59,7 @@ def test_without_syncs_writes_do_not_wait_for_the_volume(new_volume, start_serve
     write(500)
     server.kill()
     server.start()
-    with Client(server) as client:
-        assert client.get("/").data == b"499"
+    assert Client(server).get("/").data == b"499"
 
 
 def test_a_stop_does_not_read_the_log(new_volume, start_server):
