@@ -35,6 +35,8 @@ pub(super) enum Background {
     },
     /// Syncs a new segment to make its file length durable.
     Reserve,
+    /// Syncs the directory to make that segment's name durable.
+    ReserveName,
     /// Syncs a full segment that was written without `force_sync`.
     RetiredSync,
     /// Syncs the current segment up to and including this position. Used when `force_sync` is off.
@@ -174,7 +176,11 @@ impl LogCore {
         if self.do_marker(disk)? || self.do_retired(disk)? || self.do_reserve(disk)? {
             return Ok(false);
         }
-        if self.is_closing() && self.snapshots.emergency_zxid().is_none() || !self.slice_allowed() {
+        if self.is_closing() && self.snapshots.emergency_zxid().is_none() {
+            // If the last allocation has just failed, no tick will come to cause the step that drops the waiting writes.
+            return Ok(self.drop_blocked_writes());
+        }
+        if !self.slice_allowed() {
             return Ok(false);
         }
         // The purge has priority. It cannot starve zero-filling and snapshots, because it pauses between its steps.
@@ -213,6 +219,7 @@ impl LogCore {
             _ if result.is_err() => self.fail(result.expect_err("checked")),
             Background::ZeroSync { sequence } => self.complete_zero_sync(sequence),
             Background::Reserve => self.complete_reserve(),
+            Background::ReserveName => self.complete_reserve_name(),
             Background::RetiredSync => self.complete_retired(),
             Background::LogSync(through) => self.complete_log_sync(through),
             Background::Marker(marker) => self.marker.complete(&marker),

@@ -258,7 +258,7 @@ impl LogCore {
 
     fn handle_tick(&mut self) {
         self.space.allow_retry();
-        self.gauge.request();
+        self.gauge.tick(self.space.is_full());
         self.guard.request_check();
         self.request_emergency_snapshot();
         self.tick_scrub();

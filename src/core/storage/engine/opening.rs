@@ -65,7 +65,7 @@ impl LogCore {
             frames: Frames::after(end),
             segments: Segments::new(current, next, tail.segments, lens),
             space: LogSpace::new(),
-            gauge: RoomGauge::default(),
+            gauge: RoomGauge::new(),
             controls: Controls::default(),
             guard,
             background: BackgroundSlot::default(),

@@ -13,15 +13,29 @@ use super::interface::{Report, Room};
 use crate::storage::disk::Disk;
 
 /// Decides when to measure the room, and when to report it.
-#[derive(Default)]
 pub(super) struct RoomGauge {
     is_due: bool,
     /// Whether less space was free than the server's own files need next.
     is_short: bool,
     reported: Option<Room>,
+    /// The ticks since the last snapshot at which the disk was full.
+    full_ticks: u32,
 }
 
 impl RoomGauge {
+    pub(super) const fn new() -> Self {
+        Self { is_due: true, is_short: false, reported: None, full_ticks: 0 }
+    }
+
+    pub(super) const fn tick(&mut self, is_full: bool) {
+        self.is_due = true;
+        self.full_ticks = if is_full { self.full_ticks.saturating_add(1) } else { 0 };
+    }
+
+    pub(super) const fn note_snapshot(&mut self) {
+        self.tick(false);
+    }
+
     pub(super) const fn request(&mut self) {
         self.is_due = true;
     }
@@ -42,6 +56,16 @@ impl LogCore {
     pub(super) fn is_making_room(&self) -> bool {
         let will_publish = self.snapshots.routine_zxid().is_some_and(|zxid| zxid <= self.frames.durable.zxid);
         !self.is_closing() && (self.is_purging() || will_publish && self.options.snapshots_retained > 0)
+    }
+
+    /// Whether a server is about to begin a snapshot because of [`Room::awaits_snapshots`]. It has until the second tick.
+    pub(super) fn expects_snapshot(&self) -> bool {
+        let fits = |room: Room| room.snapshots_retained > 0 && room.snapshot_bytes > self.snapshots.newest_len;
+        self.options.short_segments.is_some()
+            && self.gauge.full_ticks < 2
+            && self.gauge.reported.is_some_and(fits)
+            && self.segments.in_use.len() > 1
+            && self.snapshots.on_disk.last() < Some(&self.frames.durable.zxid)
     }
 
     /// Whether the next segment must wait, because it would take the space of a snapshot.

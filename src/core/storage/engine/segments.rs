@@ -14,7 +14,7 @@ use super::LogCore;
 use super::background::Background;
 use super::guard::FileKind;
 use crate::ids::Zxid;
-use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, Operation};
+use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, Position, SEGMENT_HEADER_LEN, segment_name};
 
@@ -201,12 +201,10 @@ impl LogCore {
         }
         match mem::replace(&mut self.segments.next, Next::Absent) {
             Next::Absent if can_retry && !self.waits_for_room(disk) => {}
-            Next::Synced(segment) => {
-                disk.sync_directory()?;
-                self.segments.next = Next::Ready(segment);
-                self.space.record_allocation();
-                self.gauge.request();
-                return Ok(false);
+            synced @ Next::Synced(_) => {
+                self.segments.next = synced;
+                self.submit_names(disk, NameOperation::Sync, Background::ReserveName)?;
+                return Ok(true);
             }
             other => {
                 self.segments.next = other;
@@ -242,7 +240,11 @@ impl LogCore {
     fn create_next(&self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
         let name = segment_name(sequence);
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
-        let mut len = self.options.segment_len_within(disk.free_bytes()).max(needed);
+        let mut len = self.options.segment_len_within(disk.free_bytes());
+        if needed > len {
+            // Sessions need space after a long record, also if it fills the disk.
+            len = needed + self.options.segment_len_min();
+        }
         // If space is low, the first segment may be shorter than the usual minimum. A short segment is better than
         // none: even a client that only reads needs a log write to start its session.
         let first = if self.segments.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
@@ -281,6 +283,15 @@ impl LogCore {
             Next::Syncing(segment) => Next::Synced(segment),
             other => other,
         };
+    }
+
+    /// The new segment's name is durable. The segment may have been removed meanwhile.
+    pub(super) fn complete_reserve_name(&mut self) {
+        if let Some(segment) = self.segments.next.take() {
+            self.segments.next = Next::Ready(segment);
+            self.space.record_allocation();
+            self.gauge.request();
+        }
     }
 
     /// Starts a background sync for a full segment that is not synced yet. Returns whether there is one.

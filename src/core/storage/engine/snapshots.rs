@@ -426,7 +426,7 @@ impl LogCore {
         self.count_later_snapshot();
         self.snapshots.newest_len = done.len;
         self.choose_purge();
-        self.gauge.request();
+        self.gauge.note_snapshot();
     }
 
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {

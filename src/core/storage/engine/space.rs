@@ -148,7 +148,8 @@ impl LogCore {
             (None, None) => 0,
         };
         let is_allocating = self.space.may_retry() || self.segments.has_next();
-        let may_get_space = (self.is_making_room() || is_allocating) && !self.frames.is_refused();
+        let may_get_space =
+            (self.is_making_room() || self.expects_snapshot() || is_allocating) && !self.frames.is_refused();
         if let Some(report) = self.space.take_report(space, may_get_space, &self.options) {
             self.reports.push_back(report);
         }

@@ -117,8 +117,10 @@ fn a_record_that_is_longer_than_usual_gets_a_segment_that_is_long_enough() {
     assert!(rig.durable() < rig.next - 1 && !rig.core.has_ended(), "the log waits for disk space");
     let mut closing = Rig::over(rig.disk.restart(), short());
     (0..4).for_each(|_| append_one(&mut closing, 60_000));
+    closing.settle();
+    closing.core.handle(Command::Tick);
     closing.core.handle(Command::Close);
-    (0..5).for_each(|_| tick(&mut closing));
+    closing.settle();
     assert_eq!(closing.reports.last(), Some(&Report::Closed), "a server can shut down meanwhile");
     rig.disk.set_capacity(None);
     tick(&mut rig);
