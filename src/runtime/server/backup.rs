@@ -5,20 +5,29 @@ use std::io::{self, Seek, Write};
 use std::path::Path;
 
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::replica::ceiling;
 use zoo_core::storage::apache::export::write_restorable_snapshot;
 use zoo_core::time::WallTime;
 use zoo_core::tree::Version;
 
 use crate::monitor::Inspection;
 use crate::os::fs::files::{self, NewFile};
+use crate::os::fs::scratch::Scratch;
+use crate::os::process::memory::{Memory, Usage};
 
 const PREFIX: &str = "snapshot.";
 
+/// Bytes that are read from the scratch file at a time.
+const READ_BYTES: usize = 256 << 10;
+
 /// One committed version of the tree and its sessions. The data of that version stays in memory as long as the backup
-/// exists, even if later writes replace it.
+/// exists, even if later writes replace it. So writing it fails if that would use the memory up.
 pub struct Backup {
     version: Version,
     sessions: Vec<(SessionId, i32)>,
+    memory: Memory,
+    /// The resident bytes when the backup began.
+    used_before: u64,
 }
 
 impl Backup {
@@ -32,7 +41,8 @@ impl Backup {
         let timeout_ms = status.about.conf.timeout_min_ms.cast_signed();
         let mut sessions: BTreeMap<_, _> = version.ephemeral_sessions().map(|session| (session, timeout_ms)).collect();
         sessions.extend(replica.iter().flat_map(|report| &report.sessions).map(|one| (one.session, one.timeout_ms)));
-        Self { version, sessions: sessions.into_iter().collect() }
+        let memory = Memory::find();
+        Self { version, sessions: sessions.into_iter().collect(), used_before: memory.usage().used, memory }
     }
 
     /// The zxid of the last transaction that the backup includes.
@@ -41,14 +51,20 @@ impl Backup {
     }
 
     /// Writes the snapshot file to `out`. Every call writes the same bytes.
-    pub fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        write_restorable_snapshot(out, self.version.clone(), self.sessions.clone())
+    fn write(&self, out: &mut dyn Write) -> io::Result<()> {
+        let mut out = WithinMemory { out, memory: &self.memory, used_before: self.used_before };
+        write_restorable_snapshot(&mut out, self.version.clone(), self.sessions.clone())
     }
 
-    /// The size of the file in bytes. The call is expensive, because it encodes the whole tree to count the bytes.
-    pub fn size(&self) -> io::Result<u64> {
-        let mut counter = ByteCounter(0);
-        self.write(&mut counter).map(|()| counter.0)
+    /// Encodes the file into a scratch file in `folder`, so that a slow client keeps no old data in memory. If that fails,
+    /// for example on a full disk, it only measures the file. Returns the size in bytes, and the source of those bytes.
+    ///
+    /// # Errors
+    /// If memory runs out meanwhile.
+    pub fn spool(self, folder: &Path) -> io::Result<(u64, Download)> {
+        let mut spooled = Spooled { len: 0, file: Scratch::new(folder).ok() };
+        self.write(&mut spooled)?;
+        Ok((spooled.len, spooled.file.map_or(Download::FromTree(self), Download::FromFile)))
     }
 
     /// Saves the backup file durably in `folder`, and returns its size. Removes older backup files from `folder`.
@@ -75,15 +91,70 @@ fn zxid_of(name: &str) -> Option<Zxid> {
     i64::from_str_radix(name.strip_prefix(PREFIX)?, 16).ok().map(Zxid)
 }
 
-struct ByteCounter(u64);
+/// The source of a backup's bytes for a client.
+pub enum Download {
+    /// The whole file is on disk.
+    FromFile(Scratch),
+    /// The disk had no room, so the tree is encoded again at the client's pace.
+    FromTree(Backup),
+}
 
-impl Write for ByteCounter {
+impl Download {
+    /// Writes the file to `out`. While `out` is not ready, it should return [`io::ErrorKind::Interrupted`] now and then,
+    /// so that the memory is checked.
+    ///
+    /// # Errors
+    /// If `out` or the disk fails, or memory runs out.
+    pub fn send(self, out: &mut dyn Write) -> io::Result<()> {
+        match self {
+            Self::FromTree(backup) => backup.write(out),
+            Self::FromFile(mut file) => loop {
+                match file.read(READ_BYTES)? {
+                    bytes if bytes.is_empty() => return Ok(()),
+                    bytes => out.write_all(&bytes)?,
+                }
+            },
+        }
+    }
+}
+
+/// Counts all bytes, and keeps them unless the file fails.
+struct Spooled {
+    len: u64,
+    file: Option<Scratch>,
+}
+
+impl Write for Spooled {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0 += bytes.len() as u64;
+        self.len += bytes.len() as u64;
+        self.file.take_if(|file| file.write(bytes).is_err());
         Ok(bytes.len())
     }
 
     fn flush(&mut self) -> io::Result<()> {
         Ok(())
+    }
+}
+
+/// Fails once memory is nearly full, and has clearly grown. A server that was nearly full before can still be backed up.
+struct WithinMemory<'a> {
+    out: &'a mut dyn Write,
+    memory: &'a Memory,
+    used_before: u64,
+}
+
+impl Write for WithinMemory<'_> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Usage { used, limit } = self.memory.usage();
+        if used > ceiling(limit).max(self.used_before + limit / 32) {
+            let problem = "the data that clients have overwritten meanwhile fills the memory; try again when they write \
+                           less, or free disk space in dataDir, or raise the memory limit";
+            return Err(io::Error::new(io::ErrorKind::OutOfMemory, problem));
+        }
+        self.out.write(bytes)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
     }
 }

@@ -10,12 +10,10 @@ use std::time::Instant;
 use crate::os::process::disk_space_of;
 
 /// A write fails if the file system's free space is less than this many bytes plus twice the size of the scratch file.
-const FREE_BYTES_MIN: u64 = 2 << 30;
+/// That leaves room for the log's next segment, and for the server's own next snapshot.
+const FREE_BYTES_MIN: u64 = 80 << 20;
 
-/// Bytes written between two checks of the free space.
-const CHECK_EVERY: u64 = 64 << 20;
-
-/// Bytes written between two syncs.
+/// Bytes written between two syncs, and between two checks of the free space.
 const SYNC_EVERY: u64 = 8 << 20;
 
 /// A first-in, first-out byte buffer on disk.
@@ -35,7 +33,7 @@ impl Scratch {
     /// Appends all of `bytes`, or nothing if an error occurs. Low free space on the file system counts as an error.
     pub fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         let end = self.written + bytes.len() as u64;
-        let is_check_due = self.written == 0 || self.written / CHECK_EVERY != end / CHECK_EVERY;
+        let is_check_due = self.written == 0 || self.written / SYNC_EVERY != end / SYNC_EVERY;
         if is_check_due && disk_space_of(&self.file)?.0 < FREE_BYTES_MIN + 2 * end {
             return Err(io::ErrorKind::StorageFull.into());
         }

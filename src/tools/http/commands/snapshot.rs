@@ -1,13 +1,14 @@
 //! The `snapshot` command. It encodes the tree in Apache's snapshot format, and either sends the result to the client
 //! or saves it on the server.
 //!
-//! A download does not hold the whole snapshot in memory. A worker thread encodes one version of the tree in slices,
-//! and stays only a few slices ahead of the client.
+//! A download does not hold the whole snapshot in memory. A worker thread writes it to a scratch file, and then stays
+//! only a few slices ahead of the client.
 
 use std::io::{self, Write};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{self, Poll};
+use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -15,13 +16,14 @@ use hyper::StatusCode;
 use hyper::body::{Frame, SizeHint};
 use hyper::header::{CONTENT_TYPE, HeaderValue};
 use tokio::sync::mpsc;
+use tokio::sync::mpsc::error::TrySendError;
 use tokio::task::spawn_blocking;
 use zoo_runtime::admin::command::Command;
 use zoo_runtime::admin::json::Fields;
 use zoo_runtime::admin::metrics::Counter;
 use zoo_runtime::os::clock;
 use zoo_runtime::server::audit::AdminRecorder;
-use zoo_runtime::server::backup::Backup;
+use zoo_runtime::server::backup::{self, Backup};
 
 use super::reply::{self, check_serving};
 use crate::http::command_state::Permit;
@@ -33,6 +35,9 @@ const COMMAND: Command = Command::Snapshot;
 
 /// Maximum number of snapshot slices that are queued for the client. Each slice has about 256 KiB.
 const SLICES_MAX: usize = 4;
+
+/// While the worker waits for the client, it checks the memory this often.
+const WAIT: Duration = Duration::from_millis(2);
 
 pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, audit: AdminRecorder) -> reply::Result {
     let options = &context.options.commands;
@@ -53,9 +58,8 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {
-            // The response header needs the size. So the tree is encoded twice: here to measure it, and later to send
-            // it.
-            backup.size().map(|size| (size, Some((backup, permit))))
+            // The folder for saved snapshots may not exist yet.
+            backup.spool(folder.parent().unwrap_or(&folder)).map(|(size, source)| (size, Some((source, permit))))
         } else {
             backup.save(&folder).map(|size| (size, None))
         };
@@ -69,7 +73,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     };
     tracing::info!(target: "server", peer = %peer.address, %zxid, size, is_streaming, "took snapshot for admin command");
     let mut response = match unsent {
-        Some((backup, permit)) => stream(backup, size, permit),
+        Some((source, permit)) => stream(source, size, permit),
         None => reply::ok(COMMAND.success(Fields::new())),
     };
     let headers = response.headers_mut();
@@ -86,11 +90,16 @@ fn failed(context: &Context, error: &io::Error) -> Response {
     reply::refusal(StatusCode::INTERNAL_SERVER_ERROR, COMMAND.name(), &error)
 }
 
-fn stream(backup: Backup, size: u64, permit: Permit) -> Response {
+fn stream(source: backup::Download, size: u64, permit: Permit) -> Response {
     let (sender, slices) = mpsc::channel(SLICES_MAX);
-    // `backup.write` blocks while the client is not reading. It cannot block forever, because the idle timeout
-    // eventually closes the connection. The call fails only if the connection is closed, so its error can be ignored.
-    spawn_blocking(move || backup.write(&mut Upstream(sender)).is_ok());
+    // The worker waits while the client is not reading, until the idle timeout closes the connection.
+    spawn_blocking(move || {
+        if let Err(error) = source.send(&mut Upstream(sender))
+            && error.kind() != io::ErrorKind::BrokenPipe
+        {
+            tracing::error!(target: "http", %error, "cannot finish the download of a snapshot");
+        }
+    });
     let body = Download { slices, left: size, _permit: permit };
     Response::new(Body::Stream(body.boxed_unsync())).with_header(CONTENT_TYPE, "application/octet-stream")
 }
@@ -100,7 +109,14 @@ struct Upstream(mpsc::Sender<Bytes>);
 
 impl Write for Upstream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.0.blocking_send(Bytes::copy_from_slice(bytes)).map_err(|_| io::ErrorKind::BrokenPipe)?;
+        match self.0.try_reserve() {
+            Ok(place) => place.send(Bytes::copy_from_slice(bytes)),
+            Err(TrySendError::Closed(())) => return Err(io::ErrorKind::BrokenPipe.into()),
+            Err(TrySendError::Full(())) => {
+                std::thread::sleep(WAIT);
+                return Err(io::ErrorKind::Interrupted.into());
+            }
+        }
         Ok(bytes.len())
     }
 
@@ -124,7 +140,8 @@ impl hyper::body::Body for Download {
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut task::Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let slice = task::ready!(self.slices.poll_recv(cx));
         self.left = self.left.saturating_sub(slice.as_ref().map_or(0, Bytes::len) as u64);
-        Poll::Ready(slice.map(|slice| Ok(Frame::data(slice))))
+        let is_cut_short = (self.left > 0).then(|| Err(io::ErrorKind::UnexpectedEof.into()));
+        Poll::Ready(slice.map(|slice| Ok(Frame::data(slice))).or(is_cut_short))
     }
 
     fn is_end_stream(&self) -> bool {
