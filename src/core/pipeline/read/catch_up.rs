@@ -14,7 +14,7 @@ use std::sync::Arc;
 use super::{Answer, NO_ZXID, Outcome, Refusal};
 use crate::ids::Zxid;
 use crate::pipeline::acl::CheckCache;
-use crate::tree::{AclEntry, SharedStr, Znode, split_path};
+use crate::tree::{AclEntry, SharedStr, View, Znode, split_path};
 use crate::watch::{UncheckedWatch, WatchList};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
@@ -25,6 +25,9 @@ const MATCH_WORK: usize = 8;
 
 /// The work of deriving or encoding an event besides its path. Also about its memory in bytes.
 const EVENT_WORK: usize = 64;
+
+/// Looking at this many znodes takes about a twentieth of the time of a search through all recent changes.
+const INSPECTED_MAX: usize = 1000;
 
 /// What an event is about. Events are sent in this order, so a child is deleted before its parent, and created after it.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -89,6 +92,8 @@ pub(super) struct CatchUp {
     former: Option<(Arc<[Id<'static>]>, CheckCache)>,
     /// How many of the recent changes were searched, or `None` when the search has ended.
     searched: Option<usize>,
+    /// Whether [`Self::is_unchanged`] was asked.
+    is_inspected: bool,
     events: BTreeMap<Subject, EventType>,
     /// The memory of the watches, and of the events that are not encoded yet.
     bytes: usize,
@@ -108,6 +113,7 @@ impl CatchUp {
             unset: watches,
             former: former.map(|identities| (identities, CheckCache::default())),
             searched: Some(0),
+            is_inspected: false,
             events: BTreeMap::new(),
             gap: None,
         }
@@ -180,7 +186,10 @@ impl CatchUp {
             return;
         }
         let seen = self.seen;
-        for (searched, change) in (skipped + 1..).zip(recent.newest_first(skipped).take_while(|it| it.zxid > seen)) {
+        // The first slice is cheaper than that question, and usually the only one.
+        let is_idle = skipped > 0 && !mem::replace(&mut self.is_inspected, true) && self.is_unchanged(answer.view);
+        let changes = recent.newest_first(skipped).take_while(|change| change.zxid > seen && !is_idle);
+        for (searched, change) in (skipped + 1..).zip(changes) {
             work = work.saturating_sub(MATCH_WORK + change.path.len() / MATCH_WORK);
             if self.scope.covers(&change.path) {
                 self.examine(answer, &change.path, change.deleted.as_ref());
@@ -194,6 +203,22 @@ impl CatchUp {
         if recent.complete_after() > seen {
             self.gap = Some(Refusal::RecentChanges);
         }
+    }
+
+    /// Whether the stats of a few znodes prove that nothing watched has changed. A deletion shows in the parent's `pzxid`.
+    fn is_unchanged(&self, view: &View) -> bool {
+        let mut waiting: Vec<&str> = self.scope.paths.iter().take(INSPECTED_MAX + 1).map(|path| &**path).collect();
+        let mut next = 0;
+        while let Some(&path) = waiting.get(next).filter(|_| waiting.len() <= INSPECTED_MAX) {
+            let Some(znode) = view.znode(path) else { return false };
+            let stat = znode.persisted();
+            if stat.mzxid.max(stat.pzxid) > self.seen {
+                return false;
+            }
+            waiting.extend(znode.child_paths().take(INSPECTED_MAX + 1).take_while(|child| self.scope.covers(child)));
+            next += 1;
+        }
+        next == waiting.len()
     }
 
     /// Adds the event for `path`, if there is one. `deleted` is the ACL of a znode that was deleted there.

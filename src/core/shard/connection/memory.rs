@@ -117,10 +117,21 @@ impl MemoryUsage {
         !self.is_scarce() || self.shared.unsent.load(Ordering::Relaxed) <= self.budget() / 8
     }
 
-    /// How long a read or its response may be. It does not depend on what other connections hold.
+    /// How long a read's response may be. It does not depend on what other connections hold. Only the server's oldest
+    /// read grows this far, and it leaves them the part with which memory becomes tight.
     #[inline]
     pub(crate) fn read_bytes_max(&self) -> usize {
+        READ_BYTES_MIN.max(self.budget() / 8 * 7)
+    }
+
+    /// How long the request of a read may be.
+    pub(crate) fn read_request_bytes_max(&self) -> usize {
         READ_BYTES_MIN.max(self.budget() / 2)
+    }
+
+    /// Whether the process is about to run out of memory, whatever the buffers hold.
+    pub(crate) fn is_process_at_risk(&self) -> bool {
+        self.shared.is_memory_at_risk.load(Ordering::Relaxed)
     }
 
     /// How much a connection may set aside for the reads that wait for its writes, unless memory is tight.

@@ -204,16 +204,19 @@ impl Shard {
         !self.long_reads.is_empty()
     }
 
-    /// Ends a read that has waited for memory for its session's timeout. It keeps an old version of the tree, and holds up
-    /// the younger reads.
+    /// Ends a read that has waited for memory for its session's timeout. It holds up the younger reads, and keeps an old
+    /// version of the tree. So it ends sooner if the process is about to run out of memory.
     pub(crate) fn shed_overdue_read(&mut self, now: Instant) {
-        let Some(read) = self.long_reads.reads.front().filter(|_| !self.memory.admits_oldest_read()) else { return };
-        let connection = &self.connections[read.connection.slot];
-        if now.since(read.began) > connection.timeout() {
+        while let Some(read) = self.long_reads.reads.front().filter(|_| !self.memory.admits_oldest_read()) {
+            let connection = &self.connections[read.connection.slot];
+            let is_outdated = read.version(&self.version).zxid() < self.version.zxid();
+            if now.since(read.began) <= connection.timeout() && !(is_outdated && self.memory.is_process_at_risk()) {
+                return;
+            }
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, session = %connection.session, max_total_bytes = self.memory.budget(),
-                "read has waited for memory for a session timeout, closing connection; more memory allows more"
+                "read has waited for memory too long, closing connection; more memory allows more"
             );
             self.shed(read.connection);
         }

@@ -197,7 +197,7 @@ impl Shard {
         match RequestHeader::decode(&mut Reader::new(start)) {
             Ok(header) if header.op != OpCode::MULTI_READ => self.options.frame_bytes_max,
             _ if self.connections[slot].dialect.get() == Dialect::Apache => self.options.frame_bytes_max,
-            _ => self.memory.read_bytes_max().max(self.options.frame_bytes_max),
+            _ => self.memory.read_request_bytes_max().max(self.options.frame_bytes_max),
         }
     }
 

@@ -4,7 +4,7 @@ use super::long_reads::{body, sliced};
 use super::*;
 use crate::tree::RecentChanges;
 use crate::wire::request::SetWatchesRequest;
-use crate::wire::txn::CreateKind;
+use crate::wire::txn::{CreateKind, Txn};
 
 impl Rig {
     /// The recent changes have created many children of `/a`.
@@ -17,8 +17,12 @@ impl Rig {
     }
 
     fn restore_recursive_watch(&mut self, client: usize) {
+        self.restore_recursive_watch_at(client, Zxid::ZERO);
+    }
+
+    fn restore_recursive_watch_at(&mut self, client: usize, relative_zxid: Zxid) {
         let request = SetWatchesRequest {
-            relative_zxid: Zxid::ZERO,
+            relative_zxid,
             data: vec![],
             exist: vec![],
             child: vec![],
@@ -43,6 +47,27 @@ fn a_list_does_not_wait_for_a_herd_of_catch_ups() {
     assert!(earlier <= 2, "{earlier} catch-ups were ahead of the list");
     rig.finish();
     assert_eq!(earlier + rig.answered().len(), 20);
+}
+
+#[test]
+fn a_listener_whose_znodes_are_unchanged_does_not_search_all_recent_changes() {
+    let turns_and_events = |deletes: bool| {
+        let mut rig = Rig::with_recent_changes(1);
+        let seen = rig.tree.view().zxid();
+        if deletes {
+            rig.commit(OpCode::DELETE, &Txn::Delete { path: "/a/7".into() });
+        }
+        (0..2000).for_each(|other| rig.create(&format!("/other{other}"), CreateKind::Persistent));
+        rig.restore_recursive_watch_at(0, seen);
+        let (mut turns, mut frames) = (0, Vec::new());
+        while frames.is_empty() {
+            rig.turn(Shard::run_deferred);
+            (turns, frames) = (turns + 1, rig.frames(0));
+        }
+        (turns, frames.len() - 1)
+    };
+    let (idle, changed) = (turns_and_events(false), turns_and_events(true));
+    assert!(idle.0 * 5 < changed.0 && (idle.1, changed.1) == (0, 1), "{idle:?}, {changed:?}");
 }
 
 #[test]

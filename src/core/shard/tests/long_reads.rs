@@ -200,7 +200,7 @@ fn a_multi_read_keeps_its_exact_limit_and_a_late_failure_sets_no_watch() {
 #[test]
 fn a_list_beyond_the_limit_gets_its_error_and_sets_no_watch() {
     let mut rig = Rig::with_lists(1, Options { buffered_bytes_max: 32 << 20, ..Options::default() });
-    for (parent, children, err) in [("/a", 15, ErrorCode::OK), ("/b", 17, ErrorCode::SYSTEM_ERROR)] {
+    for (parent, children, err) in [("/a", 27, ErrorCode::OK), ("/b", 29, ErrorCode::SYSTEM_ERROR)] {
         let name = "n".repeat(1 << 20);
         (0..children).for_each(|child| rig.create(&format!("{parent}/{child}{name}"), CreateKind::Persistent));
         rig.send(0, OpCode::GET_CHILDREN, &body(parent, &[]));
