@@ -196,6 +196,12 @@ impl Pipeline {
         Done { close: false, ..done }
     }
 
+    /// Answers a learner's request with SYSTEMERROR, for lack of disk space.
+    pub fn refuse_forwarded(&mut self, now: WallTime, request: &Request<'_>, sink: &mut Sink<'_>) -> Done {
+        let header = self.next_header(now, request.session, request.xid.0, request.op);
+        self.commit_error(header, ErrorCode::SYSTEM_ERROR, sink)
+    }
+
     /// Logs a *move record*: the session was resumed on another member. Its former member learns this from any later
     /// leader, and then sends no more of its writes (S8). To Apache's servers, the record is an ordinary error.
     pub fn record_move(&mut self, now: WallTime, session: SessionId, sink: &mut Sink<'_>) -> Done {

@@ -61,9 +61,11 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::container::ContainerCheck;
 pub use self::event::{AclCache, acl_allows_event, fire, may_notify, tables_of};
 pub use self::follow::{Answered, Awaiting, DigestMismatch, FollowError, Followed, answer_of};
 pub use self::lead::MemberOptions;
+use self::limit::Limit;
 use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
@@ -79,7 +81,8 @@ use crate::quorum::Membership;
 use crate::session::{Owner, SessionError, Sessions, negotiate};
 use crate::time::{Instant, WallTime};
 use crate::tree::ephemeral_type::OwnerOptions;
-use crate::tree::{Applied, Change, Defragmentation, SharedStr, Tree, Version, View};
+use crate::tree::{Applied, Change, Defragmentation, Tree, Version, View};
+use crate::wire::acl::AclList;
 use crate::wire::acl::Id;
 use crate::wire::connect::Password;
 use crate::wire::error_code::ErrorCode;
@@ -471,8 +474,8 @@ impl Pipeline {
         self.close(now, session, cxid, sink)
     }
 
-    /// Deletes the container or TTL znode at `path` if it is still empty. `path` comes from
-    /// [`Self::container_candidates`]. Writes no reply.
+    /// Deletes the container or TTL znode at `path` if it is still empty. `path` comes from a
+    /// [`ContainerCheck`]. Writes no reply.
     pub fn delete_container(&mut self, now: WallTime, path: &str, sink: &mut Sink<'_>) -> Done {
         let state = SessionState::of(Ok(()));
         let prep = Prep::new(self.tree.view(), &self.options, &[], SessionId::NONE, state);
@@ -487,15 +490,6 @@ impl Pipeline {
         }
     }
 
-    /// The containers and TTL znodes that are due for deletion. Pass them to [`Self::delete_container`] at a limited
-    /// rate.
-    pub fn container_candidates(&self, now: WallTime) -> Vec<SharedStr> {
-        let mut paths = container::candidates(self.tree.view(), now, self.options.container_never_used_max_ms);
-        // Imported or restored data can have a path whose deletion would not fit into a log record.
-        paths.retain(|path| self.delete_container_len_bound(path) <= self.record_len_max());
-        paths
-    }
-
     /// Processes a single-operation write. If the request cannot be decoded, it usually produces no transaction. The
     /// exception is a request that a learner forwarded (`is_awaited`): it produces an error transaction, because the
     /// learner waits for one.
@@ -508,6 +502,14 @@ impl Pipeline {
         let mut prepared = prepare_single(&mut prep, request.op, named.as_deref().unwrap_or(request.body));
         if let Some((limit, err)) = prepared.as_ref().ok().and_then(|txn| self.limit_for_len(txn.encoded_len())) {
             prepared = Err(NotPrepared::Refused(prep.refuse(limit, err)));
+        }
+        // The open ACL is only one more entry, and the operator may need it for a cleanup.
+        if let Ok(Txn::SetAcl { path, acl, .. }) = &prepared
+            && prep.refuses_growth
+            && *acl != AclList::OPEN
+            && self.tree.grows_by_acl(path, acl)
+        {
+            prepared = Err(NotPrepared::Refused(prep.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR)));
         }
         if let Some(limit) = prep.exceeded.take() {
             self.report(request.session, &limit);

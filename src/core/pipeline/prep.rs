@@ -327,9 +327,6 @@ impl<'p> Prep<'p> {
         let znode = self.view.znode(&request.path).ok_or(ErrorCode::NO_NODE)?;
         let present = self.view.acl(znode.acl_id());
         self.check_acl(present, Perms::ADMIN)?;
-        if self.refuses_growth && acl.as_bytes().len() > present.list.as_bytes().len() {
-            return Err(self.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR));
-        }
         let version = next_version(znode.persisted().aversion, request.version)?;
         Ok(Txn::SetAcl { path: request.path.clone(), acl, version })
     }

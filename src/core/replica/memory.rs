@@ -8,8 +8,8 @@
 //! The count misses some data, such as sessions. So the server also refuses those writes above a [`ceiling`] of resident
 //! memory. The caller measures that on each tick, and as the log grows ([`CHECK_DIVISOR`]).
 //!
-//! A learner cannot reject committed writes, so it ignores both. Instead, it leaves the ensemble for a while when its free
-//! memory is almost used up ([`STEP_DOWN_DIVISOR`]). The other members continue without it.
+//! A learner cannot reject committed writes, so it ignores both. If its free memory is almost used up
+//! ([`STEP_DOWN_DIVISOR`]) and its disk lags, it leaves the ensemble for a while. The other members continue without it.
 
 use super::common::Common;
 use crate::tree::ZNODE_BYTES;
@@ -17,7 +17,7 @@ use crate::tree::ZNODE_BYTES;
 /// The *reserve* is the memory limit divided by this number, but at most `RESERVE_BYTES_MAX`.
 const RESERVE_DIVISOR: u64 = 4;
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// A learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`. It still applies the
+/// A lagging learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`. It still applies the
 /// writes that are in flight then.
 const STEP_DOWN_DIVISOR: u64 = 4;
 /// Memory use is measured again when the log has gained the free memory divided by this number, within bounds. Each
@@ -35,6 +35,11 @@ pub(crate) fn reserve(limit: u64) -> u64 {
 /// for every tree that clients can build on such a server, whatever its quota.
 pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
     data_bytes + znodes * ZNODE_BYTES <= ceiling(limit)
+}
+
+/// The quota of a server with a memory `limit`, unless the operator has `configured` another one.
+pub fn quota(configured: Option<u64>, limit: u64) -> u64 {
+    configured.unwrap_or(limit / 2)
 }
 
 /// The resident bytes above which a server with a memory `limit` is about to run out.
@@ -66,15 +71,15 @@ impl Memory {
         log_bytes.abs_diff(self.log_bytes) >= (self.free / CHECK_DIVISOR).clamp(CHECK_BYTES_MIN, CHECK_BYTES_MAX)
     }
 
-    /// Tells the pipeline how much data it may accept. Returns true if memory is almost exhausted, in which case a learner
-    /// must leave the ensemble.
+    /// Tells the pipeline how much data it may accept. Returns true if memory is almost exhausted, in which case a lagging
+    /// learner must leave the ensemble.
     pub(super) fn update(&mut self, common: &mut Common, report: MemoryReport, log_bytes: u64) -> bool {
         let MemoryReport { used, limit } = report;
         let (data, free) = (common.pipeline().view().approximate_memory(), limit.saturating_sub(used));
         (self.log_bytes, self.free) = (log_bytes, free);
         common.snapshots_mut().note_memory(data, free);
         let pipeline = common.pipeline_mut();
-        pipeline.set_memory_quota(pipeline.options().memory_quota.unwrap_or(limit / 2));
+        pipeline.set_memory_quota(quota(pipeline.options().memory_quota, limit));
         pipeline.set_headroom(usize::try_from(ceiling(limit).saturating_sub(used)).unwrap_or(usize::MAX));
         free < reserve(limit) / STEP_DOWN_DIVISOR
     }

@@ -54,6 +54,6 @@ pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;
 pub(crate) use memory::reserve;
-pub use memory::{MemoryReport, ceiling, could_hold};
+pub use memory::{MemoryReport, ceiling, could_hold, quota};
 pub use node::Replica;
 pub use transfer::{Transfer, TransferRefused};

@@ -65,6 +65,7 @@ impl Replica {
     /// Handles one event. The caller must then poll the actions.
     pub fn handle(&mut self, now: Now, event: Event) {
         self.common.set_now(now);
+        let may_be_due = matches!(event, Event::Tick | Event::Log(Report::Room(_) | Report::SnapshotDone(_)));
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
             Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
@@ -79,6 +80,9 @@ impl Replica {
         }
         if let Mode::Member(member) = &mut self.mode {
             member.drive(&mut self.common);
+        }
+        if may_be_due && self.committed().is_some() {
+            self.common.snapshot_if_due();
         }
     }
 
@@ -236,10 +240,11 @@ impl Replica {
 
     /// When the replica needs an extra tick event, in addition to the periodic ones. `None` if it needs none.
     pub fn next_timer(&self) -> Option<Instant> {
-        match &self.mode {
+        let of_mode = match &self.mode {
             Mode::Standalone(standalone) => standalone.timer(),
             Mode::Member(member) => member.timer(&self.common),
-        }
+        };
+        of_mode.into_iter().chain(self.common.schedule().timer()).min()
     }
 
     /// The published version of the tree. Shards start with this version.

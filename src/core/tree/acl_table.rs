@@ -179,6 +179,13 @@ pub(super) struct Interner {
 }
 
 impl Interner {
+    /// Whether the table grows if one znode gets `list` instead of the ACL `present`.
+    pub(super) fn would_grow(&self, table: &AclTable, present: AclId, list: &AclList<'_>) -> bool {
+        let is_freed = present != AclId::OPEN && self.uses[present.0 as usize] == 1;
+        let is_replaced = is_freed && list.as_bytes().len() <= table.get(present).list.as_bytes().len();
+        !is_replaced && !self.ids.contains_key(list.as_bytes())
+    }
+
     /// Returns the id of an ACL and increments its reference count.
     ///
     /// # Panics

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, AclTable};
 use super::digest::Sum;
+use super::ephemeral_type::OwnerKind;
 use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
 use super::quota::way_to;
 use super::recent::RecentChanges;
@@ -231,6 +232,26 @@ impl View {
     /// The paths of all znodes with a TTL, in no particular order.
     pub fn ttls(&self) -> impl Iterator<Item = &SharedStr> {
         self.ttls.iter().map(|listed| &listed.0)
+    }
+
+    /// Passes up to `count` containers, or else TTL znodes, to `visit`. Returns where to go on, or `None` at the end.
+    ///
+    /// The order follows the hashes of the paths. So the cursor also works in a later version. It may then miss or repeat
+    /// a few of its neighbors.
+    pub fn visit_expiring<'v>(
+        &'v self,
+        kind: OwnerKind,
+        from: Option<&Cursor>,
+        count: usize,
+        mut visit: impl FnMut(&'v Znode),
+    ) -> Option<Cursor> {
+        let index = if kind == OwnerKind::Container { &self.containers } else { &self.ttls };
+        let mut paths = from.map_or_else(|| index.iter(), |cursor| index.iter_from(cursor));
+        for _ in 0..count {
+            let path = &*paths.next()?.0;
+            visit(self.znode(path).unwrap_or_else(|| panic!("{path} is in an index but does not exist")));
+        }
+        Some(paths.cursor())
     }
 
     /// The nearest znode that has a quota, among `path` and its ancestors. The quota's limits are stored in the znode

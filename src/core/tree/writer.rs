@@ -226,6 +226,11 @@ impl Tree {
         &self.options
     }
 
+    /// Whether giving the znode at `path` this ACL makes the tree larger. Znodes with equal ACLs share one entry.
+    pub fn grows_by_acl(&self, path: &str, list: &AclList<'_>) -> bool {
+        self.head.znode(path).is_some_and(|znode| self.acls.would_grow(&self.head.acls, znode.acl_id(), list))
+    }
+
     /// The paths of all containers.
     pub fn containers(&self) -> impl Iterator<Item = &SharedStr> {
         self.head.containers()

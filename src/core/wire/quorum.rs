@@ -107,6 +107,10 @@ packet_types! {
     /// Leader to a learner with [`Capabilities::KEEPER_WRITES`]: the zxid is 1 if all voters have that capability, and 0
     /// otherwise. Apache has no such packet.
     KEEPERWRITES = 104;
+    /// Follower to leader: the zxid is the length of the longest record that its volume can take, or 0 if that is full, or
+    /// -1 for no limit. Leader to learner: 0 if no quorum has disk space, or else -1. It is sent after each change, and
+    /// needs [`Capabilities::TRANSFER`].
+    DISKROOM = 105;
 }
 
 impl fmt::Debug for PacketType {

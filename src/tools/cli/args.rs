@@ -303,7 +303,8 @@ pub(super) struct ImportArgs {
     #[command(flatten)]
     pub(super) config: ConfigArgs,
 
-    /// Read and check all data without writing anything. The exit code is 1 if anything is wrong with the data.
+    /// Read and check all data without writing anything. The exit code is 1 if anything is wrong with the data, or if
+    /// it exceeds the memory quota.
     #[arg(long, conflicts_with = "preferred")]
     pub(super) check: bool,
 

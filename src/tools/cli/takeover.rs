@@ -2,8 +2,10 @@
 
 use std::process::ExitCode;
 
+use zoo_core::replica;
 use zoo_core::storage::apache::export::Exported;
 use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, Imported};
+use zoo_runtime::os::process::memory::Memory;
 use zoo_runtime::server::options::Options;
 
 use super::advice::data_failed;
@@ -50,10 +52,30 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     })?;
     print_text(&format!("{APACHE_FOLDER} can be imported: {}\n", reading.text()));
     let found = &reading.found;
+    check_quota(found.tree.view().approximate_memory(), options)?;
     let is_whole = found.loss_warnings.is_empty()
         && found.digest_mismatches.0 == 0
         && (found.dropped == 0 || args.cut_at.is_some());
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
+}
+
+/// Fails if a tree of `tree_bytes` would leave the server unable to accept new data.
+fn check_quota(tree_bytes: u64, options: &Options) -> Result<(), Failure> {
+    let (configured, limit) = (options.pipeline.memory_quota, Memory::find().limit());
+    let quota = replica::quota(configured, limit).min(replica::ceiling(limit));
+    if tree_bytes < quota {
+        return Ok(());
+    }
+    let (tree, quota) = (tree_bytes.div_ceil(1 << 20), quota >> 20);
+    let problem = format!(
+        "the tree takes {tree} MiB, but its memory quota is {quota} MiB, so the server would refuse writes that add data"
+    );
+    // The rule of "Sizing" in the guide, which leaves room for growth.
+    let wanted = (tree * 5).div_ceil(2);
+    let key = if configured.is_some() { ", and remove zoo.memory.quota" } else { "" };
+    let advice =
+        format!("raise the memory limit of the container or service, or zoo.memory, to {wanted}m or more{key}");
+    Err(Failure::new(EXIT_FAILED, problem, None, Some(&advice)))
 }
 
 /// Runs `zoo-server export`, which writes this server's data in Apache's format.

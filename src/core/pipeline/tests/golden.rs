@@ -8,6 +8,7 @@
 //! Apache's container manager.
 
 use super::*;
+use crate::tree::SharedStr;
 use crate::wire::multi::operations;
 
 struct Step<'a> {

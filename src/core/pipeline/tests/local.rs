@@ -94,6 +94,30 @@ fn a_leader_upgrades_a_local_session_before_an_ephemeral_create() {
     assert_eq!(bench.send_bytes(OpCode::CREATE2, &ephemeral).err(), ErrorCode::OK);
 }
 
+/// The exception under S8 in the protocol guide, and its remedy. The leader takes a session that it does not know for
+/// another member's local one.
+#[test]
+fn only_a_check_of_the_lock_stops_a_write_that_arrives_after_its_session_has_closed() {
+    let mut bench = Bench::new();
+    bench.create("/data", 0);
+    bench.create("/lock", 1);
+    let session = bench.session;
+    bench.send_bytes(OpCode::CLOSE_SESSION, &[]);
+    bench.pipeline.join(MemberOptions { server_id: ServerId(2), ..LEARNERS });
+    bench.pipeline.begin_epoch(Epoch(1), MONO);
+    let write = MultiOp::SetData(SetDataRequest { path: "/data".into(), data: Some(b"late"), version: -1 });
+    let check = MultiOp::Check(PathVersionRequest { path: "/lock".into(), version: -1 });
+    for (ops, versions) in [(vec![check, write.clone()], 0), (vec![write], 1)] {
+        let (mut body, mut log, mut reply, mut changes) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        encode_multi(&ops, &mut body);
+        let request =
+            Request { session, xid: Xid(9), op: OpCode::MULTI, body: &body, identities: &[], owner: Owner::learner(7) };
+        let mut sink = Sink { log: &mut log, reply: &mut reply, changes: &mut changes };
+        bench.pipeline.process_forwarded(NOW, MONO, &request, &mut sink);
+        assert_eq!(bench.pipeline.view().znode("/data").expect("it exists").stat().version, versions);
+    }
+}
+
 /// The next leader may commit the upgrade and end the session. A snapshot would then show no trace of the session.
 #[test]
 fn a_session_is_not_local_again_after_its_upgrade_has_begun() {

@@ -454,13 +454,58 @@ fn container_manager_candidates() {
     bench.create("/ttl-full/x", 0);
     let candidates = |bench: &Bench, later: i64| {
         let found = bench.pipeline.container_candidates(WallTime(NOW.0 + later));
-        found.iter().map(|path| (**path).to_owned()).collect::<Vec<_>>()
+        let mut paths: Vec<_> = found.iter().map(|path| (**path).to_owned()).collect();
+        paths.sort_unstable();
+        paths
     };
     assert_eq!(candidates(&bench, 1000), ["/used"]);
     assert_eq!(candidates(&bench, 1001), ["/ttl", "/used"]);
     bench.pipeline.options.container_never_used_max_ms = 5000;
     assert_eq!(candidates(&bench, 5000), ["/ttl", "/used"]);
     assert_eq!(candidates(&bench, 5001), ["/ttl", "/unused", "/used"]);
+}
+
+#[test]
+fn a_check_runs_in_slices_and_names_the_znodes_that_became_due_first() {
+    let mut bench = Bench::with(Options { extended_types: true, ..Options::default() });
+    for number in (0..300).rev() {
+        bench.create_as(OpCode::CREATE_CONTAINER, &format!("/c{number}"), 4, -1, AclList::OPEN);
+        bench.create(&format!("/c{number}/x"), 0);
+        bench.delete(&format!("/c{number}/x"), -1);
+        bench.create_as(OpCode::CREATE_TTL, &format!("/t{number}"), 5, 1000 - number, AclList::OPEN);
+    }
+    let (mut check, mut slices, now) = (ContainerCheck::new(4), 1, WallTime(NOW.0 + 2000));
+    while !check.search(&bench.pipeline, now, 50) {
+        slices += 1;
+        bench.pipeline.create_version();
+        bench.set_data("/c0", b"the tree changes meanwhile", -1);
+    }
+    assert!(slices >= 12, "{slices} slices");
+    let paths: Vec<_> = std::iter::from_fn(|| check.next_path()).map(|path| (*path).to_owned()).collect();
+    assert_eq!(paths, ["/t299", "/c299", "/t298", "/c298"]);
+    bench.create("/c299/x", 0);
+    assert!(!bench.pipeline.is_due("/c299", now) && bench.pipeline.is_due("/c298", now));
+}
+
+#[test]
+fn at_the_quota_no_acl_makes_the_tree_larger() {
+    let mut bench = Bench::new();
+    let of = |name: &str| acl(&[(Perms::ALL, "world", "anyone"), (Perms::READ, "digest", &format!("{name}:x"))]);
+    for (path, name) in [("/a", "shared"), ("/b", "shared"), ("/c", "single"), ("/d", "a longer one")] {
+        bench.create_as(OpCode::CREATE, path, 0, -1, of(name));
+    }
+    bench.pipeline.set_memory_quota(0);
+    for (path, list, err) in [
+        ("/a", of("short"), ErrorCode::SYSTEM_ERROR),
+        ("/c", of("longer than before"), ErrorCode::SYSTEM_ERROR),
+        ("/c", of("change"), ErrorCode::OK),
+        ("/a", of("a longer one"), ErrorCode::OK),
+    ] {
+        let before = bench.pipeline.view().approximate_memory();
+        assert_eq!(bench.set_acl(path, list, -1).err(), err, "{path}");
+        assert!(bench.pipeline.view().approximate_memory() <= before, "{path}");
+    }
+    assert_eq!(bench.set_acl("/d", AclList::OPEN, -1).err(), ErrorCode::OK);
 }
 
 #[test]

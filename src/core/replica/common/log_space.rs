@@ -21,15 +21,31 @@ pub const LOG_SPACE_EXTRA_BYTES: u64 = SESSION_RESERVE_BYTES;
 /// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.
 /// `admit_through` is the space that the log has guaranteed so far. `consumed` is the sum of the *costs* of all batches
 /// submitted so far. A batch's cost is an upper bound for the log space that it needs.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LogSpace {
     admit_through: u64,
     consumed: u64,
     is_disk_full: bool,
     is_exhausted: bool,
+    is_quorum_full: bool,
+    /// The length of the longest record for which this server's volume has room, and the volumes of its followers.
+    pub(super) record_room: u64,
+    pub(super) followers_room: u64,
 }
 
 impl LogSpace {
+    pub(super) const fn new() -> Self {
+        Self {
+            admit_through: 0,
+            consumed: 0,
+            is_disk_full: false,
+            is_exhausted: false,
+            is_quorum_full: false,
+            record_room: u64::MAX,
+            followers_room: u64::MAX,
+        }
+    }
+
     /// Whether the log guarantees space for `cost` more bytes.
     pub(crate) const fn fits(&self, cost: u64) -> bool {
         self.consumed + cost <= self.admit_through
@@ -54,6 +70,31 @@ impl LogSpace {
     /// Whether writes are being refused for lack of space. This lasts until the log can grow again.
     pub(crate) const fn is_exhausted(&self) -> bool {
         self.is_exhausted
+    }
+
+    /// Whether writes are refused because too few members have disk space, whatever this member's own disk has.
+    pub(crate) const fn is_quorum_full(&self) -> bool {
+        self.is_quorum_full
+    }
+
+    /// Sets [`Self::is_quorum_full`], and returns whether that has changed.
+    pub(crate) fn set_quorum_full(&mut self, is_full: bool) -> bool {
+        if is_full && self.is_disk_full {
+            self.mark_exhausted();
+        }
+        let has_changed = std::mem::replace(&mut self.is_quorum_full, is_full) != is_full;
+        if has_changed && is_full {
+            tracing::error!(
+                target: "storage",
+                "too few members have disk space: writes are refused until space is freed on a quorum, reads continue"
+            );
+        }
+        has_changed
+    }
+
+    /// The length of the longest record for which the volume has room.
+    pub(crate) const fn record_room(&self) -> u64 {
+        self.record_room
     }
 
     pub(super) const fn consume(&mut self, cost: u64) {

@@ -3,11 +3,15 @@
 
 use std::time::Duration;
 
+use crate::pipeline::ContainerCheck;
 use crate::replica::event::Options;
 use crate::time::Instant;
 
 /// A running member ticks far more often than this.
 const PAUSE: Duration = Duration::from_millis(200);
+
+/// The time between two slices of a check for containers. A slice takes about as long.
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// The timers of periodic maintenance.
 pub(crate) struct Schedule {
@@ -19,6 +23,8 @@ pub(crate) struct Schedule {
     /// No session expires before this time.
     expires_from: Instant,
     containers_checked: Instant,
+    /// The check in progress, and when its next slice is due.
+    container_check: Option<(Box<ContainerCheck>, Instant)>,
     container_interval_ms: u64,
     containers_per_minute_max: u32,
 }
@@ -31,6 +37,7 @@ impl Schedule {
             pause: None,
             expires_from: now,
             containers_checked: now,
+            container_check: None,
             container_interval_ms: options.container_check_interval_ms,
             containers_per_minute_max: options.containers_per_minute_max,
         }
@@ -68,9 +75,12 @@ impl Schedule {
         now >= self.expires_from
     }
 
-    /// If a check for removable container znodes is due, starts the next check interval and returns the maximum number
-    /// of znodes to remove. Otherwise returns `None`.
-    pub(crate) fn claim_container_check(&mut self, now: Instant) -> Option<usize> {
+    /// Returns the check for containers if its next slice is due. It begins a new one after each interval. Unless the
+    /// check has ended, return it with [`Self::pause_container_check`].
+    pub(crate) fn take_container_check(&mut self, now: Instant) -> Option<Box<ContainerCheck>> {
+        if self.container_check.is_some() {
+            return self.container_check.take_if(|(_, due)| now >= *due).map(|(check, _)| check);
+        }
         let (elapsed_ms, interval_ms) =
             (now.since(self.containers_checked).as_millis(), u128::from(self.container_interval_ms));
         if elapsed_ms < interval_ms {
@@ -79,6 +89,19 @@ impl Schedule {
         self.containers_checked = now;
         // Scale the per-minute limit to the time since the last check. A new leader's was long ago.
         let share = u128::from(self.containers_per_minute_max) * elapsed_ms.min(interval_ms.max(60_000)) / 60_000;
-        Some(usize::try_from(share.max(1)).unwrap_or(usize::MAX))
+        Some(Box::new(ContainerCheck::new(usize::try_from(share.max(1)).unwrap_or(usize::MAX))))
+    }
+
+    pub(crate) fn pause_container_check(&mut self, check: Box<ContainerCheck>, now: Instant) {
+        self.container_check = Some((check, now + SLICE_PAUSE));
+    }
+
+    pub(super) fn end_container_check(&mut self) {
+        self.container_check = None;
+    }
+
+    /// When a tick should continue the check for containers. If a leader has let that time pass, it waits for something else.
+    pub(crate) fn timer(&self) -> Option<Instant> {
+        self.container_check.as_ref().map(|(_, due)| *due).filter(|due| *due > self.ticked)
     }
 }

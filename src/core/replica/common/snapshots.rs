@@ -48,10 +48,14 @@ impl Snapshots {
         self.trigger.logged(records, bytes);
     }
 
+    pub(super) fn is_due_for(&self, view: &View) -> bool {
+        !self.is_running && self.trigger.is_due(weight(view), self.room_bytes(view))
+    }
+
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
     /// later.
     pub(super) fn claim_if_due(&mut self, view: &View) -> bool {
-        let is_due = !self.is_running && self.trigger.is_due(weight(view), self.room_bytes(view));
+        let is_due = self.is_due_for(view);
         if is_due {
             self.is_running = true;
             self.trigger.reset();
@@ -72,7 +76,8 @@ impl Snapshots {
         Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
     }
 
-    fn room_bytes(&self, view: &View) -> u64 {
+    /// How many bytes of log the volume has room for before the next snapshot.
+    pub(crate) fn room_bytes(&self, view: &View) -> u64 {
         self.room.as_ref().map_or(u64::MAX, |room| log_bytes_within(room, estimated_len(view)))
     }
 

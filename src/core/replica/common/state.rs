@@ -11,6 +11,7 @@ use super::log_space::{LogSpace, SESSION_RESERVE_BYTES, USUAL_RECORD_LEN};
 use super::meter::Meter;
 use super::open_batch::{BATCH_COST_MAX, OpenBatch};
 use super::schedule::Schedule;
+use super::snapshot_trigger::estimated_len;
 use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
 use crate::ids::Zxid;
@@ -85,7 +86,7 @@ impl Common {
             log_end: version.zxid(),
             log_durable: version.zxid(),
             queue: CommitQueue::new(version),
-            space: LogSpace::default(),
+            space: LogSpace::new(),
             snapshots: Snapshots::new(options),
             schedule: Schedule::new(options, now.instant),
             meter: Meter::default(),
@@ -137,6 +138,10 @@ impl Common {
 
     pub(crate) const fn snapshots_mut(&mut self) -> &mut Snapshots {
         &mut self.snapshots
+    }
+
+    pub(crate) const fn schedule(&self) -> &Schedule {
+        &self.schedule
     }
 
     pub(crate) const fn schedule_mut(&mut self) -> &mut Schedule {
@@ -235,10 +240,19 @@ impl Common {
         self.space.fits(self.space.part_to_guarantee(batch.cost(), BATCH_COST_MAX + USUAL_RECORD_LEN as u64))
     }
 
-    /// Spaces the snapshots by the room on the volume. A long record may take half of that room.
+    /// Spaces the snapshots by the room on the volume. A long record may take half of what the next snapshot leaves.
     pub(crate) fn note_room(&mut self, room: Room) {
         self.snapshots.note_room(room);
-        self.pipeline.set_disk_room(usize::try_from(room.bytes / 2).unwrap_or(usize::MAX).max(USUAL_RECORD_LEN));
+        let snapshot = room.snapshots_to_come.min(1) * estimated_len(self.pipeline.view());
+        self.space.record_room = room.bytes.saturating_sub(snapshot) / 2;
+        self.note_followers_room(self.space.followers_room);
+    }
+
+    /// Makes the pipeline refuse long records that exceed `bytes`, or for which this server's volume has no room.
+    pub(crate) fn note_followers_room(&mut self, bytes: u64) {
+        self.space.followers_room = bytes;
+        let bytes = usize::try_from(self.space.record_room.min(bytes)).unwrap_or(usize::MAX);
+        self.pipeline.set_disk_room(bytes.max(USUAL_RECORD_LEN));
     }
 
     /// Starts refusing writes if the disk is full and the log has used up its preallocated space. A full disk alone is
@@ -422,6 +436,13 @@ impl Common {
         }
     }
 
+    /// Begins a snapshot that is due without waiting for the next write, which may itself wait for the space.
+    pub(crate) fn snapshot_if_due(&mut self) {
+        if self.snapshots.is_due_for(self.pipeline.view()) {
+            self.snapshot_now();
+        }
+    }
+
     /// Gives the log the newest state, so that it can replace a file that another program has overwritten. Does nothing
     /// if the log lacks some transactions of that state. The log then asks again.
     pub(crate) fn offer_snapshot(&mut self) {
@@ -461,6 +482,8 @@ impl Common {
 
     /// Ends this server's role as a leader or learner. Prepares the pipeline for the next role.
     pub(crate) fn end_role(&mut self) {
+        self.space.set_quorum_full(false);
+        self.schedule.end_container_check();
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, it
         // will order a truncation.

@@ -16,6 +16,7 @@ use foldhash::fast::FixedState;
 
 use super::waiting::{PendingQueues, PendingRequest, SyncDone};
 use crate::ids::SessionId;
+use crate::metrics::Counter;
 use crate::pipeline::{
     CONFIG_PATH, FollowError, Followed, LearnerReopened, Reopened, Route, Shape, begins_stepwise_close,
 };
@@ -89,6 +90,12 @@ impl Forwarding {
         let (request, now) = (request_of(bodies, &write), common.now().instant);
         let waiting = |write| PendingRequest::of_write(bodies, write).sent(now);
         let mut frame = Vec::new();
+        if zab.is_quorum_full() && !matches!(op, OpCode::SYNC | OpCode::CLOSE_SESSION) {
+            common.count(Counter::RequestsRefused, 1);
+            put_header_reply(&mut frame, xid, common.published().zxid(), ErrorCode::SYSTEM_ERROR);
+            self.waiting.push(session, waiting(write).answered(frame, false));
+            return self.answer_ready(common, session);
+        }
         match common.pipeline_mut().route(&request, &mut frame) {
             Route::Answered(done) => {
                 self.waiting.push(session, waiting(write).answered(frame, done.close));

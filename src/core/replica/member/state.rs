@@ -243,19 +243,15 @@ impl Member {
         }
     }
 
-    /// Makes a learner leave the ensemble when it is out of memory. A learner cannot reject committed writes, so
-    /// leaving is the only way to stop its tree from growing.
-    ///
-    /// The learner rejoins after a pause, because it can free memory only by deleting znodes, and deletions arrive as
-    /// transactions from the leader.
-    ///
-    /// A learner that is still synchronizing with the leader does not leave. It may be receiving a snapshot, and
-    /// installing that snapshot frees the memory of its old state.
+    /// Makes a learner leave the ensemble if it is out of memory because its disk does not keep up. Its backlog then stops
+    /// growing. Leaving frees nothing else, because the learner would get the same tree when it returns.
     pub(crate) fn handle_memory_exhausted(&mut self, common: &mut Common) {
         self.run(common, |role, cx| match role {
-            Role::Following(following) if following.is_serving() => {
+            Role::Following(following) if following.is_serving() && following.has_long_backlog(cx) => {
                 cx.abstain();
-                Err(StepDown::because("there is no memory for more data: raise the memory limit, delete znodes, or check whether the disk keeps up"))
+                Err(StepDown::because(
+                    "there is no memory for the writes that wait for the disk: check the disk, or raise the memory limit",
+                ))
             }
             _ => Ok(()),
         });
@@ -336,6 +332,7 @@ impl Member {
     /// Ends an event loop turn: hands the open batch to the log, and sends the packets that were buffered during the
     /// turn.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
+        self.run_leader(common, Leading::watch_full_disks);
         self.run_leader(common, Leading::process_close_queue);
         self.run_leader(common, Leading::advance_ending);
         if self.batch_due(common).is_some_and(|at| at <= common.now().instant) {

@@ -4,31 +4,42 @@ use super::session_close::expire_sessions;
 use super::{Primary, has_space_for_session, transact_unanswered};
 use crate::ids::Zxid;
 use crate::replica::common::{Common, SESSION_RESERVE_BYTES};
+use crate::replica::event::Now;
 use crate::zab::KeyPlan;
+
+/// With these numbers of znodes, a slice of the check for containers takes less than a millisecond.
+const SEARCHED_PER_SLICE: usize = 500;
+const REMOVED_PER_SLICE: usize = 100;
 
 /// The work of one tick: expires sessions, updates the session key and removes containers.
 pub(crate) fn maintain<P: Primary>(primary: &mut P, common: &mut Common) -> Result<(), P::Stop> {
     if !primary.prepare_to_append(common)? {
         return Ok(());
     }
-    let now = common.now().instant;
-    let containers_max = common.schedule_mut().claim_container_check(now);
     expire_sessions(primary, common)?;
     primary.update_key(common)?;
-    containers_max.map_or(Ok(()), |limit| remove_containers(primary, common, limit))
+    remove_containers(primary, common)
 }
 
-/// Removes empty containers and expired TTL znodes (Apache's `ContainerManager`). One call removes no more than `limit`
-/// znodes.
-fn remove_containers<P: Primary>(primary: &mut P, common: &mut Common, limit: usize) -> Result<(), P::Stop> {
-    let now = common.now().wall;
-    for path in common.pipeline().container_candidates(now).into_iter().take(limit) {
+/// Runs one slice of the check that removes empty containers and expired TTL znodes (Apache's `ContainerManager`).
+fn remove_containers<P: Primary>(primary: &mut P, common: &mut Common) -> Result<(), P::Stop> {
+    let Now { instant, wall: now } = common.now();
+    let Some(mut check) = common.schedule_mut().take_container_check(instant) else { return Ok(()) };
+    let has_searched = check.search(common.pipeline(), now, SEARCHED_PER_SLICE);
+    for _ in 0..if has_searched { REMOVED_PER_SLICE } else { 0 } {
+        let Some(path) = check.next_path() else { return Ok(()) };
         let len = common.pipeline().delete_container_len_bound(&path);
-        if !primary.prepare_to_append(common)? || !common.has_space_for(len, SESSION_RESERVE_BYTES) {
-            break;
+        if !primary.prepare_to_append(common)?
+            || common.space().is_quorum_full()
+            || !common.has_space_for(len, SESSION_RESERVE_BYTES)
+        {
+            return Ok(());
         }
-        transact_unanswered(primary, common, |pipeline, sink| pipeline.delete_container(now, &path, sink));
+        if common.pipeline().is_due(&path, now) {
+            transact_unanswered(primary, common, |pipeline, sink| pipeline.delete_container(now, &path, sink));
+        }
     }
+    common.schedule_mut().pause_container_check(check, instant);
     Ok(())
 }
 

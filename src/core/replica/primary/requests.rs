@@ -18,10 +18,19 @@ use crate::wire::response::put_header_reply;
 /// space. If the disk is full, requests do not wait: they are handled at once, and refused if they do not fit.
 pub(crate) fn can_handle_now(common: &Common, bodies: &[u8], request: &ClientRequest) -> bool {
     common.space().is_disk_full()
+        || common.space().is_quorum_full() && matches!(request, ClientRequest::Write(_))
         || match request {
             ClientRequest::Connect(_) => has_space_for_session(common),
             ClientRequest::Write(write) => has_space_for_write(common, &request_of(bodies, write)),
         }
+}
+
+/// Whether a learner's request can be handled now, be it only to refuse it. Those refusals may take half of the sessions'
+/// reserve. Our learners soon refuse writes themselves, but Apache's do not.
+pub(crate) fn can_handle_forwarded(common: &Common, request: &Request<'_>) -> bool {
+    has_space_for_write(common, request)
+        || common.space().is_quorum_full()
+            && common.has_space_for(common.pipeline().create_len_bound(), SESSION_RESERVE_BYTES / 2)
 }
 
 /// Whether the log has space for all records that this request can produce. Part of the log space is reserved for
@@ -32,6 +41,9 @@ pub(crate) fn has_space_for_write(common: &Common, request: &Request<'_>) -> boo
     }
     let pipeline = common.pipeline();
     let is_of_session = matches!(request.op, OpCode::CREATE_SESSION | OpCode::CLOSE_SESSION | OpCode::ERROR);
+    if common.space().is_quorum_full() && !is_of_session {
+        return false;
+    }
     let reserve = if is_of_session { 0 } else { SESSION_RESERVE_BYTES };
     let upgrade = pipeline.create_len_bound() + RECORD_HEADER_LEN;
     // Fast path: if the longest possible record fits, there is no need to compute this one's length.
@@ -92,7 +104,7 @@ pub(crate) fn handle_write<P: Primary>(
     common.begin_write(connection, write.after_read);
     let request = request_of(bodies, write);
     if !has_space_for_write(common, &request) {
-        common.space_mut().mark_exhausted();
+        common.refuse_writes_if_full(true);
         common.count(Counter::RequestsRefused, 1);
         reply_error(common, write, ErrorCode::SYSTEM_ERROR);
         return Ok(());

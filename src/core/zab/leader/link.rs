@@ -79,6 +79,9 @@ pub(super) struct Link {
     pub(super) candidacy: Candidacy,
     /// When its last answer to CANVASS arrived.
     pub(super) canvassed: Instant,
+    /// The content of the last DISKROOM from the learner, and of the last one to it.
+    pub(super) disk_room: u64,
+    pub(super) knows_of_full_disks: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
     /// The learner's first packet, while the leader defers it because the learner does not support the session password
@@ -143,6 +146,8 @@ impl Link {
             reports_saved: false,
             candidacy: Candidacy::Unsupported,
             canvassed: Instant(0),
+            disk_room: u64::MAX,
+            knows_of_full_disks: false,
             key: KeyUse::Unable,
             deferred_greeting: None,
             accepted: Epoch(0),

@@ -16,6 +16,7 @@ mod capabilities;
 mod catch_up;
 mod discovery;
 mod ending;
+mod full_disks;
 mod invariants;
 mod keys;
 mod lease;
@@ -463,6 +464,7 @@ impl Leader {
             }
             PacketType::SYNC => self.handle_saved_report(id),
             PacketType::CANVASS => link.note_candidacy(now, packet.zxid.0),
+            PacketType::DISKROOM => link.disk_room = packet.zxid.0.cast_unsigned(),
             PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
@@ -625,24 +627,6 @@ impl Leader {
             self.commit_acked();
         }
         next_action(&mut self.actions)
-    }
-
-    /// Whether the live followers could elect another leader without this server.
-    ///
-    /// A follower also counts as live if it is waiting to join because it does not support the session password key. To
-    /// admit that follower, the leader must first log a transaction that withdraws the key. A leader with a full disk
-    /// cannot do so. If the follower did not count, that leader might never step down, and the follower would wait
-    /// forever. Seed 246025 of the simulator found this case.
-    pub fn followers_form_quorum(&self) -> bool {
-        let others = self
-            .links
-            .values()
-            .filter(|link| link.stage == Handshake::Serving && !link.observer && self.tick <= link.alive_until_tick);
-        let others: Vec<_> = others.map(|link| link.server).chain(self.waiting_followers()).collect();
-        self.phase == LeaderPhase::Established
-            && self.reconfiguration.is_none()
-            && !self.is_handing_over()
-            && self.options.configurations.contains_quorum(&others)
     }
 
     /// The current phase of the term.

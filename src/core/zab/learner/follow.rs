@@ -70,16 +70,11 @@ impl Learner {
                 self.offers_keeper_writes = zxid != Zxid::ZERO;
                 Ok(())
             }
-            PacketType::REVALIDATE => {
-                let (session, valid) = decode_revalidated(data.as_deref().unwrap_or_default())
-                    .map_err(|error| AbandonReason::protocol(format!("REVALIDATE: {error}")))?;
-                if session == SessionId::NONE {
-                    self.lease.answered(self.last_received, valid);
-                } else {
-                    self.act(LearnerAction::Revalidated { session, valid });
-                }
+            PacketType::DISKROOM => {
+                self.is_quorum_full = zxid == Zxid::ZERO;
                 Ok(())
             }
+            PacketType::REVALIDATE => self.handle_revalidated(data.as_deref().unwrap_or_default()),
             PacketType::CANVASS if self.supports_transfer() => {
                 self.act(LearnerAction::Canvassed);
                 Ok(())
@@ -176,6 +171,17 @@ impl Learner {
         self.send(QuorumPacket { kind: PacketType::REQUEST, zxid: Zxid(-1), data: Some(data), authinfo });
     }
 
+    fn handle_revalidated(&mut self, data: &[u8]) -> Result<(), AbandonReason> {
+        let (session, valid) =
+            decode_revalidated(data).map_err(|error| AbandonReason::protocol(format!("REVALIDATE: {error}")))?;
+        if session == SessionId::NONE {
+            self.lease.answered(self.last_received, valid);
+        } else {
+            self.act(LearnerAction::Revalidated { session, valid });
+        }
+        Ok(())
+    }
+
     /// Whether this server may advertise ClickHouse Keeper's writes, as its leader has decided.
     pub const fn offers_keeper_writes(&self) -> bool {
         self.offers_keeper_writes
@@ -203,6 +209,20 @@ impl Learner {
     /// Whether the leader can transfer its leadership, and logs the moves of sessions. Apache's leader does neither.
     pub const fn supports_transfer(&self) -> bool {
         self.leader_has(Capabilities::TRANSFER)
+    }
+
+    /// Tells the leader the length of the longest record that this server's volume can take, if that has changed: 0 if
+    /// the disk is full, and `u64::MAX` if it can take any. Call this only while serving.
+    pub fn report_room(&mut self, bytes: u64) {
+        if self.disk_room != bytes && self.supports_transfer() && self.can_send() {
+            self.disk_room = bytes;
+            self.send(QuorumPacket::new(PacketType::DISKROOM, Zxid(bytes.cast_signed())));
+        }
+    }
+
+    /// Whether the leader has said that no quorum has disk space for more writes.
+    pub const fn is_quorum_full(&self) -> bool {
+        self.is_quorum_full
     }
 
     /// Answers [`LearnerAction::Canvassed`].

@@ -214,6 +214,9 @@ pub struct Learner {
     leaders_capabilities: Capabilities,
     /// The content of the leader's last KEEPERWRITES.
     offers_keeper_writes: bool,
+    /// The content of the last DISKROOM to the leader, and of the last one from it.
+    disk_room: u64,
+    is_quorum_full: bool,
     /// When the last packet arrived or the last disk operation completed.
     last_received: Instant,
     /// When the last keepalive was sent.
@@ -285,6 +288,8 @@ impl Learner {
             after_save: None,
             leaders_capabilities: Capabilities::NONE,
             offers_keeper_writes: false,
+            disk_room: u64::MAX,
+            is_quorum_full: false,
             last_received: now,
             last_keepalive: now,
             base: last_logged,

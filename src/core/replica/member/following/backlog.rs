@@ -30,7 +30,7 @@ pub(super) struct Backlog {
     open_records: u64,
     /// Batches that wait for log space, oldest first, with their record counts.
     queued: VecDeque<(Batch, u64)>,
-    /// While the learner catches up: the last zxid and the cost of each batch that the log has taken, but not yet written.
+    /// The last zxid and the cost of each batch that the log has taken, but not yet written.
     unwritten: VecDeque<(Zxid, u64)>,
     /// Whether the backlog has been empty at least once since this learner started to serve clients.
     has_caught_up: bool,
@@ -83,7 +83,7 @@ impl Backlog {
     /// too long, the leader disconnects this follower.
     pub(super) fn append_backlog(&mut self, common: &mut Common) {
         while let Some((batch, records)) = self.queued.pop_front_if(|(batch, _)| common.has_space_for_batch(batch)) {
-            self.unwritten.extend((!self.has_caught_up).then(|| (batch.last(), batch.cost())));
+            self.unwritten.push_back((batch.last(), batch.cost()));
             common.append(batch, records);
         }
     }
@@ -106,11 +106,15 @@ impl Backlog {
         self.queued.iter().map(|(batch, _)| batch.cost()).sum()
     }
 
+    /// The memory of the records that wait for log space or for the disk.
+    pub(super) fn unwritten_bytes(&self) -> u64 {
+        self.queued_bytes() + self.unwritten.iter().map(|(_, cost)| cost).sum::<u64>()
+    }
+
     /// Whether the learner should read more slowly from its leader. This is the case if the learner is still catching
     /// up, and many records are waiting for log space or for the disk.
     pub(super) fn is_far_behind(&self) -> bool {
-        let unwritten = || self.unwritten.iter().map(|(_, cost)| cost).sum::<u64>();
-        !self.has_caught_up && self.queued_bytes() + unwritten() > self.slow_bytes
+        !self.has_caught_up && self.unwritten_bytes() > self.slow_bytes
     }
 }
 

@@ -21,7 +21,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Relation;
 use crate::metrics::{Counter, Latency};
 use crate::pipeline::{DigestMismatch, FollowError};
-use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
+use crate::replica::common::{BATCH_COST_MAX, ClientRequest, Common, SubmitOptions, USUAL_RECORD_LEN, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
@@ -83,6 +83,8 @@ pub(crate) struct Following {
     digests: Digests,
     /// The size of the records applied during the synchronization, since the shards last got a version.
     unreleased_bytes: usize,
+    /// The size of all records from this leader.
+    received_bytes: u64,
     /// What the leader's snapshot must contain, if this member was a standalone server.
     standalone_data: Option<Outline>,
     /// The records that are not yet durable, kept for latency metrics. Each entry covers consecutive records with the
@@ -124,6 +126,7 @@ impl Following {
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
             unreleased_bytes: 0,
+            received_bytes: 0,
             standalone_data: None,
             unacknowledged: VecDeque::new(),
         }
@@ -311,6 +314,11 @@ impl Following {
         self.backlog.queued_bytes()
     }
 
+    /// Whether more records wait for the disk than the leader lets a follower of its quorum lag.
+    pub(crate) fn has_long_backlog(&self, cx: &Context<'_>) -> bool {
+        self.backlog.unwritten_bytes() > cx.options.zab().queues.assured as u64
+    }
+
     /// The time at which this learner's lease from the leader expires. `None` if the learner is not serving clients.
     pub(crate) fn lease(&self) -> Option<Instant> {
         self.is_serving().then(|| self.zab.serves_until())
@@ -444,6 +452,7 @@ impl Following {
 
     /// Flushes the buffered packets to the leader and the buffered records to the log.
     pub(crate) fn flush(&mut self, common: &mut Common) -> Step {
+        common.space_mut().set_quorum_full(self.zab.is_quorum_full());
         self.uplink.flush(common);
         if self.backlog.flush(common, self.is_serving()) {
             Ok(())
@@ -457,6 +466,9 @@ impl Following {
 impl Following {
     /// Performs all actions that the ZAB learner has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
+        if self.is_serving() {
+            self.zab.report_room(disk_room(cx.common));
+        }
         while let Some(action) = self.zab.poll() {
             self.check_kept(cx, &action);
             self.perform(cx, action)?;
@@ -471,7 +483,11 @@ impl Following {
             LearnerAction::Append(zxid, record) => {
                 self.backlog.push(zxid, &record);
                 self.measure_proposed(cx.common, zxid, &record);
+                self.received_bytes += record.len() as u64;
                 self.pending.push_back((zxid, record));
+                if self.outgrows_volume(cx.common) {
+                    return Err(self.request_snapshot(cx, "the volume has too little room for the missed writes"));
+                }
             }
             LearnerAction::Commit(through) => self.apply_committed(cx, through)?,
             LearnerAction::ConfigurationSeen { text, is_awaited } => {
@@ -523,6 +539,20 @@ impl Following {
             LearnerAction::Abandon { why, .. } => return Err(StepDown::because(why)),
         }
         Ok(())
+    }
+
+    /// Whether the volume may fill up before this member can take its next snapshot. It takes none while it synchronizes,
+    /// or while its tree is ahead of its log. The leader's snapshot then needs less space, and frees all the old log.
+    fn outgrows_volume(&self, common: &Common) -> bool {
+        let bytes = match self.phase {
+            Phase::Synchronizing { by: "SNAP" } => 0,
+            Phase::Synchronizing { .. } => self.received_bytes,
+            Phase::Serving { .. } if common.pipeline().view().zxid() > common.log_end() => self.backlog.queued_bytes(),
+            Phase::Serving { .. } => 0,
+        };
+        bytes > BATCH_COST_MAX
+            && !common.space().is_disk_full()
+            && bytes > common.snapshots().room_bytes(common.pipeline().view())
     }
 
     /// An Apache observer master answers from its own data, which may lag behind this observer's. That proves nothing.
@@ -681,6 +711,15 @@ impl Following {
             self.submit_batch(cx.common, cx.configurations);
         }
         self.reconfiguration.step_down_when_saved(cx, step_down)
+    }
+}
+
+/// What the leader needs to know of this member's volume. See [`Learner::report_room`].
+fn disk_room(common: &Common) -> u64 {
+    match common.space().record_room().max(USUAL_RECORD_LEN as u64) {
+        _ if common.space().is_disk_full() => 0,
+        bytes if bytes < common.pipeline().record_len_max() as u64 => bytes,
+        _ => u64::MAX,
     }
 }
 

@@ -127,11 +127,10 @@ impl Leading {
         self.update_key(cx.common)
     }
 
-    /// Steps down if the disk has been full for too long and the other members can elect a new leader.
+    /// Steps down if the disk has been full for too long and the members with disk space can elect a new leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.followers_form_quorum() {
-            cx.full_disk.count_step_down();
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
         }
         self.end_term_if_due(cx)
@@ -668,12 +667,11 @@ impl Leading {
 
     /// Processes a forwarded request, or queues it until the log has space.
     ///
-    /// When the disk is full, the leader rejects requests from its own clients, but forwarded requests stay queued. The
-    /// leader cannot reject them, because a rejection travels to the learner as an error transaction. That transaction
-    /// would need log space too.
+    /// A refusal travels to the learner as an error transaction, which needs log space too. So if only this leader's disk
+    /// is full, the request waits for the next leader.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let must_hold = self.must_hold();
-        let is_ready = || !self.is_established() || primary::has_space_for_write(cx.common, &learner.as_request());
+        let is_ready = || !self.is_established() || primary::can_handle_forwarded(cx.common, &learner.as_request());
         if !must_hold && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
@@ -697,6 +695,16 @@ impl Leading {
         Ok(())
     }
 
+    /// Begins or ends the refusal of all writes, as the members' disks fill up or are freed.
+    pub(crate) fn watch_full_disks(&mut self, cx: &mut Context<'_>) -> Step {
+        let is_full = self.has_clients() && self.zab.update_full_disks(cx.common.space().is_exhausted());
+        cx.common.note_followers_room(self.zab.followers_room());
+        if cx.common.space_mut().set_quorum_full(is_full) {
+            self.resume_stalled(cx)?;
+        }
+        Ok(())
+    }
+
     /// Resumes the stalled requests as far as the log and the ZAB leader have space.
     pub(crate) fn resume_stalled(&mut self, cx: &mut Context<'_>) -> Step {
         self.close_queue.retry();
@@ -705,7 +713,7 @@ impl Leading {
             && let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
                 _ if !is_established => true,
                 Stalled::Local(bodies, request) => primary::can_handle_now(cx.common, bodies, request),
-                Stalled::Forwarded(_, learner) => primary::has_space_for_write(cx.common, &learner.as_request()),
+                Stalled::Forwarded(_, learner) => primary::can_handle_forwarded(cx.common, &learner.as_request()),
             })
         {
             match stalled {
@@ -760,6 +768,13 @@ impl Leading {
         let (request, now) = (learner.as_request(), cx.common.now());
         if request.op == OpCode::SYNC {
             self.zab.sync_request(Some(link), cx.common.pipeline().zxid());
+            return Ok(());
+        }
+        if !primary::has_space_for_write(cx.common, &request) {
+            cx.common.count(Counter::RequestsRefused, 1);
+            primary::transact_unanswered(self, cx.common, |pipeline, sink| {
+                pipeline.refuse_forwarded(now.wall, &request, sink)
+            });
             return Ok(());
         }
         if request.op == OpCode::CLOSE_SESSION

@@ -112,18 +112,44 @@ fn a_learner_that_cannot_save_the_history_does_not_keep_a_leader_in_office() {
     assert_ne!(world.serving_states()[2], ServingState::Leading);
 }
 
+/// The followers' logs still have allocated space. So only the leader can know that nothing more can be committed.
 #[test]
-fn leader_changes_back_off_when_all_disks_are_full() {
-    let mut world = led();
-    for id in 1..=3 {
-        world.fill(id);
+fn if_no_quorum_has_disk_space_the_leader_stays_and_all_members_refuse_writes() {
+    for full in [&[1, 2, 3][..], &[1, 2], &[2, 3]] {
+        let mut world = led();
+        let sessions = [1, 2, 3].map(|id| world.open_session(id));
+        for &id in full {
+            world.space(id, world.logs[&id].0 + if id == 3 { 3 << 20 } else { 60 << 20 }, true);
+        }
+        world.run(100);
+        let zxid = world.servers[&3].published_version().zxid();
+        for (id, session) in (1..).zip(sessions) {
+            let (bodies, item) = creation(session, 1, "/refused", b"");
+            let replies = world.ask(id, item, bodies);
+            assert!(matches!(replies.as_slice(), [(ReplyKind::Answer(_), _)]), "{full:?}, server {id}: {replies:?}");
+        }
+        assert_eq!(world.servers[&3].published_version().zxid(), zxid, "a refusal takes no space");
+        (1..=3).for_each(|id| _ = world.open_session(id));
+        world.run(600_000);
+        assert_eq!(world.terms(), 1, "{full:?}");
+        (1..=3).for_each(|id| world.space(id, u64::MAX / 2, false));
+        world.run(100);
+        let session = world.open_session(1);
+        world.create(1, session, 1, "/accepted");
     }
-    world.run(600_000);
-    let first = world.terms();
-    world.run(600_000);
-    let second = world.terms() - first;
-    assert!(first <= 16 && second <= 4, "{first} terms in ten minutes, {second} in the next ten");
-    assert!(world.serving_states().contains(&ServingState::Leading), "{:?}", world.serving_states());
+}
+
+#[test]
+fn a_write_that_already_waits_is_refused_when_the_last_quorum_fills_up() {
+    let mut world = led();
+    let session = world.open_session(1);
+    world.space(3, world.logs[&3].0 + (3 << 20), true);
+    world.ask_for(1, session, 1, "/waits");
+    assert_eq!(stalled(&world.servers[&3]), 1, "the followers could take over");
+    world.space(2, world.logs[&2].0 + (60 << 20), true);
+    world.run(100);
+    assert_eq!((stalled(&world.servers[&3]), world.answers(1).len()), (0, 1));
+    assert!(world.servers[&1].published_version().znode("/waits").is_none());
 }
 
 /// Regression test: a single forwarded write that waited for log space used to block the whole ensemble.
@@ -177,28 +203,17 @@ fn a_stalled_request_is_rejected_if_its_session_moved_while_it_waited() {
     assert!(world.servers[&3].common().pipeline().view().znode("/left-behind").is_none());
 }
 
-/// A learner that runs out of memory leaves the ensemble, because it cannot reject committed writes and could crash
-/// while applying them. It rejoins later, because only the leader's transactions can delete znodes and so free memory.
+/// Leaving would free nothing, and could end the quorum.
 #[test]
-fn a_follower_without_memory_leaves_and_comes_back() {
+fn followers_without_memory_stay_while_their_disks_keep_up() {
     let mut world = led();
-    let measure = |world: &mut World, used: u64| {
-        let now = world.now();
-        world.servers.get_mut(&1).unwrap().report_memory(now, MemoryReport { used, limit: 1000 });
-    };
-    measure(&mut world, 930);
-    world.run(100);
-    assert_eq!(world.serving_states()[0], ServingState::Following, "memory is short, and it still follows");
     let session = world.open_session(2);
     for number in 1..4 {
-        measure(&mut world, 980);
-        world.run(100);
-        assert_eq!(world.serving_states(), [ServingState::Looking, ServingState::Following, ServingState::Leading]);
-        let path = format!("/goes-on-{number}");
-        world.create(2, session, number, &path);
-        measure(&mut world, 980);
-        world.run(12_000);
+        for id in [1, 2] {
+            let now = world.now();
+            world.servers.get_mut(&id).unwrap().report_memory(now, MemoryReport { used: 2000, limit: 1000 });
+        }
+        world.create(2, session, number, &format!("/goes-on-{number}"));
         assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
-        assert!(world.servers[&1].common().pipeline().view().znode(&path).is_some());
     }
 }
