@@ -9,10 +9,12 @@ import pytest
 
 from tests.system.ensemble.scenario import choose, others, scenario
 from tests.system.ensemble.test_disks import write_until_snapshot
-from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_listening, write
+from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, wait_listening, write
 from tests.system.lib import compare
+from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import BLOCK, damaged_files, data_files, flip_bit, flip_bit_in, overwrite, read, used_length, used_segments
+from tests.system.lib.frames import OPEN, Op, create_body
 
 # The files of a dataDir that a case damages.
 TARGETS = {
@@ -124,4 +126,27 @@ def test_damaged_epochs(new_ensemble):
     begin = time.monotonic()
     ensemble.start([victim])
     assert time.monotonic() - begin >= 3 * 10 * QUICK["tickTime"] / 1000
+    check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.full
+def test_deleted_epochs_and_a_write_that_never_committed(new_ensemble):
+    """That write could be a standalone server's, so the member waits for the operator. See "Trust" in the guide."""
+    ensemble = new_ensemble(["zoo"] * 3, config=QUICK | {"snapCount": 20, "zoo.failover": 0})
+    leader = ensemble.start()
+    names, folder, rest = write(ensemble, leader, "before", 50), ensemble[leader].data_folder, others(ensemble, leader)
+    ensemble.wait("a snapshot", lambda: data_files(folder, "snapshot."))
+    client = Client(ensemble[leader])
+    ensemble.pause(*rest)
+    client.push(Op.CREATE, create_body("/never", b"", OPEN, 0))
+    ensemble.wait("the write is logged", lambda: b"/never" in used_segments(folder)[-1].read_bytes())
+    ensemble.kill(*ensemble.ids)
+    ensemble.start(rest)
+    names |= write(ensemble, rest[0], "after")
+    for name in ("epochs.1", "epochs.2"):
+        Path(folder, "zoo-1", name).unlink()
+    ensemble.spawn([leader])
+    wait_diverged(ensemble, leader)
+    ensemble.discard(leader)
+    ensemble.start([leader])
     check_serve(ensemble, ensemble.ids, names)

@@ -77,6 +77,22 @@ def test_members_share_a_volume(new_ensemble, mount):
     check_never_full(*ensemble.members.values())
 
 
+@pytest.mark.parametrize("way", ["killed", "paused"])
+def test_a_member_that_has_missed_more_than_its_volume_takes_rejoins(new_ensemble, mount, way):
+    """The leader still has all those writes in memory."""
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={1: mount("tmpfs", 64)})
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    overwrite(leader, 200, 100_000)
+    ensemble.kill(1) if way == "killed" else ensemble.pause(1)
+    overwrite(leader, 600, 100_000, 8)
+    ensemble.start([1]) if way == "killed" else ensemble.resume(1)
+    missed = ensemble.zxid(leader.identity)
+    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    overwrite(ensemble[1], 1000, 100_000)
+    check_never_full(ensemble[1])
+
+
 def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):
     """The log is kept for the archive only while there is room."""
     store = tmp_path / "store"
@@ -127,12 +143,13 @@ def test_high_limits_reserve_nothing(start_server, mount):
 
 @pytest.mark.parametrize("members", [1, 3])
 def test_a_long_write_gets_its_segment_or_is_refused_alone(new_ensemble, start_server, mount, members):
-    """Segments have about 8 MiB here. The client of an ensemble is on a follower."""
+    """Segments have about 8 MiB here. In the ensemble, only the followers have small volumes, and one has the client."""
     if members == 1:
         servers = [start_server(HUGE_REQUESTS | {"dataDir": mount("tmpfs", 128)})]
     else:
-        ensemble = new_ensemble(config=SAMPLE_CONFIG | HUGE_REQUESTS, folders={number: mount("tmpfs", 128) for number in (1, 2, 3)})
-        ensemble.start()
+        ensemble = new_ensemble(config=SAMPLE_CONFIG | HUGE_REQUESTS, folders={number: mount("tmpfs", 128) for number in (1, 2)})
+        assert ensemble.start([2, 3]) == 3
+        ensemble.start([1])
         servers = sorted(ensemble.members.values(), key=lambda member: member.mode())
     value = os.urandom(20 * MIB)
     with Client(servers[0]) as client:
