@@ -172,7 +172,7 @@ def test_the_children_that_fill_the_quota_can_be_listed_and_deleted(start_server
     wait_for("a refusal", lambda: client.ask(Op.MULTI, multi).body.startswith(i32(-1)), 300, every=0)
     assert len(client.children("/queue")) > 500_000
     delete_all(server, "/queue")
-    assert client.create("/again").err == OK
+    assert Client(server).create("/again").err == OK
 
 
 @full

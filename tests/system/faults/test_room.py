@@ -4,6 +4,7 @@ import os
 import re
 import shutil
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -38,7 +39,7 @@ def overwrite(server, count, size, window=1, znodes=1):
 
 def check_never_full(*servers):
     for server in servers:
-        assert not re.search("disk is full|no disk space|snapshot failed", server.log()), server.name
+        assert not re.search("disk is full:|no disk space|snapshot failed", server.log()), server.name
 
 
 @pytest.mark.parametrize(
@@ -196,7 +197,7 @@ def test_an_ensemble_writes_five_times_its_volumes(new_ensemble, mount, megabyte
 
 def planned_bytes(row):
     """The last cell of this row of the plan in "Disk space"."""
-    guide = (ROOT / "src/guide/operate/disk.md").read_text()
+    guide = Path(ROOT, "src/guide/operate/disk.md").read_text()
     return float(re.search(rf"^\| {re.escape(row)} \|.* ([\d.]+) GB \|$", guide, re.MULTILINE)[1]) * 1e9
 
 

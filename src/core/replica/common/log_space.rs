@@ -29,8 +29,8 @@ pub(crate) struct LogSpace {
     is_exhausted: bool,
     is_quorum_full: bool,
     /// The length of the longest record for which this server's volume has room, and the volumes of its followers.
-    pub(super) record_room: u64,
-    pub(super) followers_room: u64,
+    record_room: u64,
+    followers_room: u64,
 }
 
 impl LogSpace {
@@ -95,6 +95,19 @@ impl LogSpace {
     /// The length of the longest record for which the volume has room.
     pub(crate) const fn record_room(&self) -> u64 {
         self.record_room
+    }
+
+    pub(super) const fn set_record_room(&mut self, bytes: u64) {
+        self.record_room = bytes;
+    }
+
+    pub(super) const fn set_followers_room(&mut self, bytes: u64) {
+        self.followers_room = bytes;
+    }
+
+    /// The length of the longest record that the volumes of this server and its followers can take.
+    pub(super) fn record_len_max(&self) -> usize {
+        usize::try_from(self.record_room.min(self.followers_room)).unwrap_or(usize::MAX).max(USUAL_RECORD_LEN)
     }
 
     pub(super) const fn consume(&mut self, cost: u64) {

@@ -244,15 +244,14 @@ impl Common {
     pub(crate) fn note_room(&mut self, room: Room) {
         self.snapshots.note_room(room);
         let snapshot = room.snapshots_to_come.min(1) * estimated_len(self.pipeline.view());
-        self.space.record_room = room.bytes.saturating_sub(snapshot) / 2;
-        self.note_followers_room(self.space.followers_room);
+        self.space.set_record_room(room.bytes.saturating_sub(snapshot) / 2);
+        self.pipeline.set_disk_room(self.space.record_len_max());
     }
 
     /// Makes the pipeline refuse long records that exceed `bytes`, or for which this server's volume has no room.
     pub(crate) fn note_followers_room(&mut self, bytes: u64) {
-        self.space.followers_room = bytes;
-        let bytes = usize::try_from(self.space.record_room.min(bytes)).unwrap_or(usize::MAX);
-        self.pipeline.set_disk_room(bytes.max(USUAL_RECORD_LEN));
+        self.space.set_followers_room(bytes);
+        self.pipeline.set_disk_room(self.space.record_len_max());
     }
 
     /// Starts refusing writes if the disk is full and the log has used up its preallocated space. A full disk alone is

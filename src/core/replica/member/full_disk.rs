@@ -22,9 +22,9 @@ impl FullDisk {
         self.since = is_full.then(|| self.since.unwrap_or(now));
     }
 
-    /// Whether the disk has been full long enough for the leader to step down. `leads_since` is the start of its term.
-    pub(super) fn is_step_down_due(&self, now: Instant, leads_since: Instant, options: &MemberOptions) -> bool {
-        self.since.is_some_and(|since| now.since(since.max(leads_since)) >= options.ticks(STEP_DOWN_DELAY_TICKS))
+    /// Whether the disk has been full long enough for the leader to step down. The time before `not_before` does not count.
+    pub(super) fn is_step_down_due(&self, now: Instant, not_before: Instant, options: &MemberOptions) -> bool {
+        self.since.is_some_and(|since| now.since(since.max(not_before)) >= options.ticks(STEP_DOWN_DELAY_TICKS))
     }
 
     pub(super) const fn is_full(&self) -> bool {

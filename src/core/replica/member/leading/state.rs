@@ -45,6 +45,8 @@ pub(crate) struct Leading {
     zab: Leader,
     phase: Phase,
     since: Instant,
+    /// Since when the followers may have had disk space. If all disks are freed at once, this server may notice it last.
+    replaceable_since: Instant,
     links: Links,
     proposals: Proposals,
     /// The newest committed version, used for learners' snapshots.
@@ -91,6 +93,7 @@ impl Leading {
             zab,
             phase: Phase::Establishing,
             since: cx.now(),
+            replaceable_since: cx.now(),
             links: Links::default(),
             proposals: Proposals::default(),
             committed_version: cx.common.pipeline_mut().create_version(),
@@ -129,7 +132,10 @@ impl Leading {
 
     /// Steps down if the disk has been full for too long and the members with disk space can elect a new leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
-        let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
+        if cx.common.space().is_quorum_full() {
+            self.replaceable_since = cx.now();
+        }
+        let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.replaceable_since, cx.options);
         if is_disk_full && self.has_clients() && self.zab.followers_form_quorum() {
             return Err(StepDown::because("local disk is full, and the other voters can elect a new leader"));
         }

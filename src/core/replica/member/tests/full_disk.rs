@@ -134,6 +134,7 @@ fn if_no_quorum_has_disk_space_the_leader_stays_and_all_members_refuse_writes() 
         assert_eq!(world.terms(), 1, "{full:?}");
         (1..=3).for_each(|id| world.space(id, u64::MAX / 2, false));
         world.run(100);
+        assert_eq!(world.terms(), 1, "the leader was the last to get space");
         let session = world.open_session(1);
         world.create(1, session, 1, "/accepted");
     }
