@@ -38,7 +38,7 @@ impl World {
             1 => _ = self.transfer(leader, Transfer::Yield),
             2 => _ = self.transfer(claimant, Transfer::Claim),
             _ => {
-                self.transfer(leader, Transfer::Leave);
+                self.stop(leader);
                 let delay = self.random.below(u64::from(self.plan.tick_ms) * 1000);
                 self.at(delay, Due::Mend(Mend::Kill { server: leader, life: self.servers[leader].life }));
             }

@@ -64,10 +64,10 @@ use crate::world::{Due, Mend, STEPS_AT_ONCE_MAX, World};
 const SNAPSHOTS_RETAINED: usize = 3;
 
 /// The time after which the operator kills a process that is still shutting down.
-pub const SHUTDOWN_MAX: u64 = 1_000_000;
+pub const SHUTDOWN_MAX: u64 = 2_000_000;
 
-/// The interval between two ticks of a replica.
-const REPLICA_TICK: Duration = Duration::from_millis(50);
+/// The interval between two ticks of the log, and between two checks for a hung disk.
+const LOG_TICK: Duration = Duration::from_millis(50);
 
 /// The longest time that a thread takes to wake up.
 pub const WAKE_UP_MAX: u64 = 20_000;
@@ -181,7 +181,7 @@ pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
     pub is_replica_due: bool,
-    next_tick: Instant,
+    next_log_tick: Instant,
     /// When the replica's timer fires next.
     timer_at: Option<Instant>,
     /// The batches that [`Sabotage::EpochBeforeHistory`] has reported as durable but not yet written.
@@ -228,7 +228,7 @@ pub struct Process {
     hangs: Option<Hangs>,
     /// The extra delay of the next disk operation. It simulates the slow installation of a snapshot.
     install_time: u64,
-    /// Set during a clean shutdown: whether all saves of the epochs have succeeded since it began.
+    /// Set once the replica has stopped, while the log closes: whether all saves of the epochs have succeeded since.
     pub shutdown: Option<bool>,
 }
 
@@ -290,12 +290,15 @@ impl World {
     }
 
     pub fn replica_options(&self, seed: u64) -> Options {
+        let shard = zoo_core::shard::Options { tick_ms: self.plan.tick_ms, ..Default::default() };
         Options {
             shards: self.plan.shards,
             snapshot_txns_max: Some(self.plan.snapshot_txns_max),
             snapshot_bytes_max: 0,
             container_check_interval_ms: 60_000,
             containers_per_minute_max: 10_000,
+            tick_period: shard.tick_period(),
+            drain_timeout: shard.drain_timeout,
             seed,
         }
     }
@@ -381,7 +384,7 @@ impl World {
                     replica,
                     inbox: VecDeque::new(),
                     is_replica_due: false,
-                    next_tick: Instant(0),
+                    next_log_tick: Instant(0),
                     timer_at: None,
                     delayed_batches: Vec::new(),
                     skipped_truncation: None,
@@ -538,15 +541,11 @@ impl World {
         !is_apache
     }
 
-    /// Begins a clean shutdown. The replica takes its last turn, and the process exits when the log is closed.
+    /// Begins a clean shutdown, as SIGTERM does. The process exits when its log is closed.
     pub fn stop(&mut self, server: usize) {
-        let (now, life) = (self.servers[server].clock.now(self.now), self.servers[server].life);
+        let life = self.servers[server].life;
         self.pause_until(server, self.now);
-        let Some(process) = self.process(server).filter(|process| process.shutdown.is_none()) else { return };
-        process.shutdown = Some(true);
-        process.replica.prepare_to_stop(now);
-        self.perform_actions(server);
-        self.command(server, Command::Close);
+        self.send_to_replica(server, Event::Stop);
         self.at(SHUTDOWN_MAX, Due::Mend(Mend::Kill { server, life }));
     }
 
@@ -661,7 +660,7 @@ impl World {
         if self.random.one_in(100) { self.random.between(100, WAKE_UP_MAX) } else { self.random.between(1, 100) }
     }
 
-    /// Delivers a tick to the replica.
+    /// Checks for a hung disk, and lets the replica take a turn.
     pub fn tick(&mut self, server: usize) {
         let life = self.servers[server].life;
         self.watch_disk(server, Hangs::check_stall);
@@ -670,7 +669,7 @@ impl World {
             process.is_replica_due = true;
             self.at(0, Due::Replica { server, life });
         }
-        self.at(REPLICA_TICK.as_micros() as u64, Due::Tick { server, life });
+        self.at(LOG_TICK.as_micros() as u64, Due::Tick { server, life });
     }
 
     /// Passes the server's `Hangs` to `watch`, which exercises the production code that reports slow disks. Does
@@ -710,15 +709,11 @@ impl World {
             process.replica.check_invariants();
         }
         let Some(process) = self.process(server) else { return };
-        if process.replica.next_timer().is_some_and(|timer| timer <= now.instant) && now.instant < process.next_tick {
+        if now.instant >= process.replica.next_tick() {
             process.replica.handle(now, Event::Tick);
         }
-        if now.instant >= process.next_tick {
-            let is_after_pause = process.next_tick != Instant(0) && now.instant.since(process.next_tick) > REPLICA_TICK;
-            process.next_tick = now.instant + REPLICA_TICK;
-            if !is_after_pause {
-                process.replica.handle(now, Event::Tick);
-            }
+        if now.instant >= process.next_log_tick {
+            process.next_log_tick = now.instant + LOG_TICK;
             if process.commands.is_empty() {
                 process.commands.push_back(LogWork::Core(Command::Tick));
                 self.wake_log(server);
@@ -730,6 +725,7 @@ impl World {
         process.replica.reclaim();
         let is_defragmented = process.replica.defragment(step_bytes);
         process.replica.end_turn(now);
+        process.shutdown = process.replica.has_stopped().then_some(true);
         let is_at_quota = memory_limit.is_some() && process.replica.condition().is_memory_low;
         self.stats.at_quota += u64::from(is_at_quota);
         self.stats.defragmenting += u64::from(!is_defragmented);
@@ -737,6 +733,9 @@ impl World {
         self.grant_lease(server);
         self.set_timer(server);
         self.archive_turn(server);
+        if self.process(server).is_some_and(|process| process.shutdown.is_some()) {
+            self.command(server, Command::Close);
+        }
     }
 
     fn perform_actions(&mut self, server: usize) {
@@ -769,7 +768,7 @@ impl World {
         let clock = self.servers[server].clock;
         let instant = clock.now(self.now).instant;
         let Some(process) = self.process(server) else { return };
-        let Some(timer) = process.replica.next_timer() else { return };
+        let timer = process.replica.next_tick();
         if process.timer_at.is_none_or(|at| at <= instant || timer < at) {
             process.timer_at = Some(timer);
             let wait = clock.until(instant, timer);

@@ -9,6 +9,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::message::{ShardBatch, ToShard};
 use crate::ids::{ServerId, SessionId, Zxid};
@@ -32,6 +33,11 @@ pub struct Options {
     pub container_check_interval_ms: u64,
     /// How many container and TTL znodes may be removed per minute (`znode.container.maxPerMinute`).
     pub containers_per_minute_max: u32,
+    /// The longest interval between two ticks: a quarter of `tickTime`, within bounds. A tick that is late by more than
+    /// this shows that the process was paused.
+    pub tick_period: Duration,
+    /// How long a clean shutdown waits for the accepted requests.
+    pub drain_timeout: Duration,
     /// Random seed, used to stagger snapshots and to derive the ids of new logs.
     pub seed: u64,
 }
@@ -60,8 +66,10 @@ pub enum Event {
     Reloaded(Box<Reloaded>),
     /// The answer to [`Action::Free`].
     Freed,
-    /// A periodic timer event, sent several times per `tickTime`.
+    /// The time of [`Replica::next_tick`](super::Replica::next_tick) has come.
     Tick,
+    /// Begins a clean shutdown, which ends with [`Replica::has_stopped`](super::Replica::has_stopped).
+    Stop,
 
     /// The ensemble configurations (committed and proposed) are durable. This event is sent once per
     /// [`Action::Configure`].

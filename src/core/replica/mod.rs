@@ -47,6 +47,7 @@ mod node;
 mod primary;
 mod queries;
 mod standalone;
+mod ticks;
 mod transfer;
 
 pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};

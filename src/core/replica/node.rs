@@ -10,6 +10,7 @@ use super::memory::{Memory, MemoryReport};
 use super::message::{Condition, QueryKind, ReplicaReport, ServingState, ShardBatch, ShardItem, WorkDone};
 use super::queries;
 use super::standalone::Standalone;
+use super::ticks::Ticks;
 use super::transfer::{Transfer, TransferRefused};
 use crate::ids::Zxid;
 use crate::metrics::Metrics;
@@ -28,6 +29,20 @@ pub struct Replica {
     common: Common,
     mode: Mode,
     memory: Memory,
+    ticks: Ticks,
+    drain_timeout: Duration,
+    shutdown: Shutdown,
+}
+
+/// The progress of a clean shutdown.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Shutdown {
+    NotRequested,
+    /// A leader passes its leadership on, within about two ticks.
+    Transferring,
+    /// The replica finishes the accepted requests, but stops at this time in any case. It ignores ticks.
+    Draining(Instant),
+    Done,
 }
 
 /// Whether the server is standalone or an ensemble member. This cannot change after startup.
@@ -40,7 +55,7 @@ impl Replica {
     /// Creates a standalone server from the recovered `pipeline`. The shards get their initial version from
     /// [`Replica::published_version`].
     pub fn new(options: Options, pipeline: Pipeline, now: Now) -> Self {
-        Self::with(Common::new(&options, pipeline, now), Mode::Standalone(Box::default()))
+        Self::with(&options, Common::new(&options, pipeline, now), Mode::Standalone(Box::default()))
     }
 
     /// Creates an ensemble member from the recovered `pipeline`, with the last log records in `history`. It serves no
@@ -55,16 +70,24 @@ impl Replica {
     ) -> Self {
         let mut common = Common::new(&options, pipeline, now);
         let member = Member::join(&mut common, ensemble, options.seed, epochs, history);
-        Self::with(common, Mode::Member(Box::new(member)))
+        Self::with(&options, common, Mode::Member(Box::new(member)))
     }
 
-    fn with(common: Common, mode: Mode) -> Self {
-        Self { common, mode, memory: Memory::default() }
+    fn with(options: &Options, common: Common, mode: Mode) -> Self {
+        let ticks = Ticks::new(options, matches!(mode, Mode::Member(_)), common.now().instant);
+        let (drain_timeout, shutdown) = (options.drain_timeout, Shutdown::NotRequested);
+        Self { common, mode, memory: Memory::default(), ticks, drain_timeout, shutdown }
     }
 
     /// Handles one event. The caller must then poll the actions.
     pub fn handle(&mut self, now: Now, event: Event) {
         self.common.set_now(now);
+        if matches!(event, Event::Tick) {
+            self.ticks.note(now.instant);
+            if self.ignores_ticks() {
+                return;
+            }
+        }
         let may_be_due = matches!(event, Event::Tick | Event::Log(Report::Room(_) | Report::SnapshotDone(_)));
         match event {
             Event::Shard(batch) => self.handle_shard(batch),
@@ -73,6 +96,11 @@ impl Replica {
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
             Event::Log(Report::Room(room)) => self.common.note_room(room),
             Event::Tick => self.tick(),
+            Event::Stop => {
+                // A server that does not lead, or has no successor, just stops.
+                let _ = self.transfer(now, Transfer::Leave);
+                self.shutdown = Shutdown::Transferring;
+            }
             event => match &mut self.mode {
                 Mode::Standalone(standalone) => standalone.handle(&mut self.common, event),
                 Mode::Member(member) => member.handle(&mut self.common, event),
@@ -95,6 +123,22 @@ impl Replica {
             Mode::Standalone(standalone) => standalone.end_turn(&mut self.common),
             Mode::Member(member) => member.end_turn(&mut self.common),
         }
+        self.advance_shutdown(now);
+    }
+
+    fn advance_shutdown(&mut self, now: Now) {
+        if self.shutdown == Shutdown::Transferring && !self.is_transferring() {
+            self.shutdown = Shutdown::Draining(now.instant + self.drain_timeout);
+        }
+        if matches!(self.shutdown, Shutdown::Draining(deadline) if self.is_drained() || now.instant >= deadline) {
+            self.shutdown = Shutdown::Done;
+            self.prepare_to_stop(now);
+        }
+    }
+
+    /// Whether the shutdown that [`Event::Stop`] began has ended. Perform the remaining actions, and close the log.
+    pub fn has_stopped(&self) -> bool {
+        self.shutdown == Shutdown::Done
     }
 
     /// Begins a transfer of the leadership. It ends or fails within about two ticks. Call [`Self::end_turn`] next.
@@ -119,7 +163,7 @@ impl Replica {
         self.member().map_or(0, Member::elections)
     }
 
-    /// Call this before closing the log, because the log cannot ask for the state afterwards.
+    /// The last step of a clean shutdown. A closing log cannot ask for the state any more.
     pub fn prepare_to_stop(&mut self, now: Now) {
         self.offer_snapshot(now);
         if let Mode::Member(member) = &mut self.mode {
@@ -128,7 +172,7 @@ impl Replica {
     }
 
     /// Logs that this process has not run for at least `length`. Call it before the events that have piled up, so that
-    /// the cause precedes its effects. Only the host can measure that, because it withholds ticks after a pause.
+    /// the cause precedes its effects.
     pub fn note_pause(&mut self, now: Now, length: Duration) {
         tracing::warn!(
             target: "server",
@@ -145,6 +189,10 @@ impl Replica {
             Mode::Standalone(standalone) => standalone.offer_snapshot(&mut self.common),
             Mode::Member(member) => member.offer_snapshot(&mut self.common),
         }
+    }
+
+    fn ignores_ticks(&self) -> bool {
+        matches!(self.shutdown, Shutdown::Draining(_)) || self.ticks.is_quiet(self.common.now().instant)
     }
 
     fn tick(&mut self) {
@@ -238,13 +286,24 @@ impl Replica {
         }
     }
 
-    /// When the replica needs an extra tick event, in addition to the periodic ones. `None` if it needs none.
-    pub fn next_timer(&self) -> Option<Instant> {
-        let of_mode = match &self.mode {
-            Mode::Standalone(standalone) => standalone.timer(),
-            Mode::Member(member) => member.timer(&self.common),
+    /// When the replica needs the next [`Event::Tick`].
+    pub fn next_tick(&self) -> Instant {
+        self.next_timer().into_iter().fold(self.ticks.next(), Instant::min)
+    }
+
+    /// The longest time between two ticks.
+    pub const fn tick_interval(&self) -> Duration {
+        self.ticks.interval()
+    }
+
+    /// A timer that only a tick handles would stay overdue while ticks are ignored, and the caller would spin.
+    pub(super) fn next_timer(&self) -> Option<Instant> {
+        let (of_turn, of_tick) = match &self.mode {
+            Mode::Standalone(standalone) => (standalone.timer(), None),
+            Mode::Member(member) => (None, member.timer(&self.common)),
         };
-        of_mode.into_iter().chain(self.common.schedule().timer()).min()
+        let of_ticks = of_tick.into_iter().chain(self.common.schedule().timer());
+        of_ticks.filter(|_| !self.ignores_ticks()).chain(of_turn).min()
     }
 
     /// The published version of the tree. Shards start with this version.

@@ -260,11 +260,13 @@ fn build_replica(
     if options.session_keys {
         pipeline.use_session_keys(process::random_bytes());
     }
+    let (tick_period, drain_timeout) = (options.shard.core.tick_period(), options.shard.core.drain_timeout);
+    let replica_options = zoo_core::replica::Options { tick_period, drain_timeout, ..options.replica.clone() };
     let mut replica = match member {
-        None => Replica::new(options.replica.clone(), pipeline, now),
+        None => Replica::new(replica_options, pipeline, now),
         Some(member) => {
             let history = history(member.history, zxid, recovered.history);
-            Replica::join(options.replica.clone(), member, pipeline, recovered.epochs, history, now)
+            Replica::join(replica_options, member, pipeline, recovered.epochs, history, now)
         }
     };
     replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.replayed);
@@ -514,8 +516,6 @@ impl Server {
             shared: server.shared.clone(),
             log: senders.log.clone(),
             tick: options.shard.core.tick_period(),
-            container_interval: Duration::from_millis(options.replica.container_check_interval_ms),
-            drain_timeout: options.shard.core.drain_timeout,
             recovery,
             ensemble,
             disk_activity,

@@ -131,6 +131,9 @@ impl Options {
                 snapshot_bytes_max: 4 << 30,
                 container_check_interval_ms: 60_000,
                 containers_per_minute_max: 10_000,
+                // The server takes these two from the options of its shards.
+                tick_period: Duration::ZERO,
+                drain_timeout: Duration::ZERO,
                 seed: process::random(),
             },
             cores,

@@ -32,15 +32,20 @@ fn replica() -> Replica {
 }
 
 fn replica_of(pipeline: Pipeline) -> Replica {
-    let options = Options {
+    Replica::new(options(), pipeline, at(0))
+}
+
+fn options() -> Options {
+    Options {
         shards: 1,
         snapshot_txns_max: Some(1000),
         snapshot_bytes_max: 0,
         container_check_interval_ms: 60_000,
         containers_per_minute_max: 10_000,
+        tick_period: Duration::from_secs(86_400),
+        drain_timeout: Duration::from_secs(1),
         seed: 1,
-    };
-    Replica::new(options, pipeline, at(0))
+    }
 }
 
 fn at(secs: u64) -> Now {
@@ -85,6 +90,40 @@ fn open_session(replica: &mut Replica) -> SessionId {
         _ => None,
     });
     opened.expect("a session")
+}
+
+#[test]
+fn no_timer_is_overdue_while_ticks_are_ignored() {
+    let sessions = Sessions::new(2000, first_id(ServerId(0), at(0).wall));
+    let pipeline =
+        Pipeline::new(pipeline::Options::default(), Tree::new(tree::Options::default()), sessions, Zxid::ZERO);
+    let mut replica = Replica::new(Options { tick_period: Duration::from_secs(2), ..options() }, pipeline, at(0));
+    let check = Box::new(pipeline::ContainerCheck::new(1));
+    replica.common_mut().schedule_mut().pause_container_check(check, at(0).instant);
+    assert!(replica.next_tick() < at(1).instant);
+    replica.handle(at(10), Event::Tick);
+    assert_eq!(replica.next_tick(), at(12).instant, "the process was paused");
+    assert!(replica.common().schedule().timer().is_some());
+    replica.handle(at(12), Event::Tick);
+    assert!(replica.common().schedule().timer().is_none());
+}
+
+#[test]
+fn a_stop_waits_for_the_log_until_its_deadline() {
+    for is_durable in [true, false] {
+        let mut replica = replica();
+        let session = open_session(&mut replica);
+        write(&mut replica, at(0), session, 1, OpCode::CREATE, create("/a", b"", AclList::OPEN, 0));
+        replica.handle(at(0), Event::Stop);
+        replica.end_turn(at(0));
+        assert!(!replica.has_stopped());
+        if is_durable {
+            _ = run(&mut replica, at(0))
+        } else {
+            replica.end_turn(at(1))
+        }
+        assert!(replica.has_stopped());
+    }
 }
 
 #[test]

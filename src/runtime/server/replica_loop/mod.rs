@@ -16,7 +16,7 @@ use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{Event, MemoryReport, Now, Replica, Transfer};
+use zoo_core::replica::{Event, MemoryReport, Now, Replica};
 use zoo_core::storage::engine::{Command, Report};
 use zoo_core::time::Instant;
 
@@ -50,11 +50,8 @@ const DEFRAGMENT_STEP_BYTES: u64 = 128 << 10;
 pub(super) struct Wiring {
     pub(super) shards: Vec<Sender<ToShardInbox>>,
     pub(super) log: Sender<LogCommand>,
-    /// Maximum time between two ticks of the replica.
+    /// The interval between the log's ticks, and between the checks of memory and disk.
     pub(super) tick: Duration,
-    /// Containers are checked on ticks, so this interval limits that time too.
-    pub(super) container_interval: Duration,
-    pub(super) drain_timeout: Duration,
     /// How long recovery took, for the operator.
     pub(super) recovery: Recovery,
     /// The other servers; `None` for a standalone server.
@@ -80,10 +77,6 @@ pub(super) struct EnsembleWiring {
     /// Sends this server's client addresses to the task that manages the client ports.
     pub(super) port_manager: Sender<ClientAddresses>,
 }
-
-/// Maximum interval between two ticks of an ensemble member. Ticks drive the timeouts of elections and peer
-/// connections. The replica can request an earlier tick.
-const MEMBER_TICK: Duration = Duration::from_millis(50);
 
 /// Runs the replica until the server stops or the log fails.
 pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, wiring: Wiring) {
@@ -112,10 +105,8 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         event_loop.check_resources(now);
         event_loop.end_turn().await;
         event_loop.publish_condition(now.instant);
-        if event_loop.advance_shutdown(now.instant).is_break() {
+        if event_loop.replica.has_stopped() {
             event_loop.meet_archiver(true);
-            event_loop.replica.prepare_to_stop(now);
-            event_loop.output.perform(&mut event_loop.replica).await;
             break LogCommand::Core(Command::Close);
         }
     };
@@ -136,45 +127,18 @@ struct EventLoop {
     run_budget: RunBudget,
     /// When the current turn began.
     woken: Instant,
-    /// The interval between the replica's ticks, and the time of the next tick.
-    tick: Duration,
-    next_tick: Instant,
     /// `log_tick` is the interval between the timer ticks sent to the log core. `next_log_tick` is when the next one is
     /// due.
     log_tick: Duration,
     next_log_tick: Instant,
     /// The role that was last published for health checks, and the time at which the next update is due.
     published: (ServingState, Instant),
-    /// The replica gets no tick before this instant. Ticks are suspended briefly when the machine resumes from a pause,
-    /// because heartbeats may still be unread in the sockets. A tick at that point would make the replica time out
-    /// healthy peers.
-    quiet_until: Instant,
     /// When [`Self::reclaim`] continues, if it has work left.
     next_reclaim: Option<Instant>,
-    drain_timeout: Duration,
-    shutdown: Shutdown,
-}
-
-/// The progress of a clean shutdown.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Shutdown {
-    NotRequested,
-    /// A leader passes its leadership on. The replica limits the time for that.
-    Transferring,
-    /// The replica finishes the accepted requests, but stops at this time in any case. It gets no more ticks.
-    Draining(Instant),
-}
-
-impl Shutdown {
-    const fn allows_ticks(self) -> bool {
-        !matches!(self, Self::Draining(_))
-    }
 }
 
 impl EventLoop {
     fn new(replica: Replica, wiring: Wiring) -> Self {
-        let tick = if wiring.ensemble.is_some() { wiring.tick.min(MEMBER_TICK) } else { wiring.tick };
-        let tick = tick.min(wiring.container_interval);
         let (client_ports, peers) = wiring
             .ensemble
             .map(|ensemble| {
@@ -183,7 +147,7 @@ impl EventLoop {
             })
             .unzip();
         let started = clock::now();
-        wiring.disk_activity.pauses.expect_tick(started + tick);
+        wiring.disk_activity.pauses.expect_tick(started + replica.tick_interval());
         let output = Output {
             queries: Queries::new(wiring.shards.len()),
             idle_shards: IdleShards::new(wiring.shards.len()),
@@ -207,14 +171,9 @@ impl EventLoop {
             memory: wiring.memory,
             run_budget: RunBudget::default(),
             woken: started,
-            tick,
-            next_tick: started + tick,
             log_tick: wiring.tick,
             next_log_tick: started + wiring.tick,
-            quiet_until: started,
             next_reclaim: None,
-            drain_timeout: wiring.drain_timeout,
-            shutdown: Shutdown::NotRequested,
         }
     }
 
@@ -225,11 +184,7 @@ impl EventLoop {
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
         let peers = self.output.peers.as_ref();
-        // An ensemble member handles its timers only when it gets a tick. It gets no ticks during a shutdown or before
-        // `quiet_until`. Ignore the timers in these periods, because an overdue timer would make this loop spin.
-        let has_timers = peers.is_none() || self.shutdown.allows_ticks() && self.woken >= self.quiet_until;
-        let timer = self.replica.next_timer().filter(|_| has_timers);
-        let due = timer.into_iter().chain(self.next_reclaim).fold(self.next_tick, Instant::min);
+        let due = self.next_reclaim.into_iter().fold(self.replica.next_tick(), Instant::min);
         let done = clock::now();
         self.output.meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
         // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
@@ -282,40 +237,17 @@ impl EventLoop {
                     self.count_stall(now.instant);
                 }
             }
-            ToReplicaInbox::Stop => {
-                // A server that does not lead, or has no successor, just stops.
-                let _ = self.replica.transfer(now, Transfer::Leave);
-                self.shutdown = Shutdown::Transferring;
-            }
+            ToReplicaInbox::Stop => self.replica.handle(now, Event::Stop),
             ToReplicaInbox::Log(LogMessage::Failed) | ToReplicaInbox::Crash => return ControlFlow::Break(()),
         }
         ControlFlow::Continue(())
     }
 
-    /// Returns `ControlFlow::Break` once a clean shutdown may close the log.
-    fn advance_shutdown(&mut self, now: Instant) -> ControlFlow<()> {
-        if self.shutdown == Shutdown::Transferring && !self.replica.is_transferring() {
-            self.shutdown = Shutdown::Draining(now + self.drain_timeout);
-        }
-        match self.shutdown {
-            Shutdown::Draining(deadline) if self.replica.is_drained() || now >= deadline => ControlFlow::Break(()),
-            _ => ControlFlow::Continue(()),
-        }
-    }
-
     /// Sends the replica a tick if one is due.
     fn tick_replica(&mut self, now: Now) {
-        if now.instant.since(self.next_tick) > self.log_tick {
-            // A very late tick means that the machine was paused. Heartbeats may be waiting unread in the sockets, so
-            // suppress ticks for a while. Otherwise the replica would time out healthy peers.
-            self.quiet_until = now.instant + self.log_tick;
-        }
-        if now.instant >= self.next_tick || self.replica.next_timer().is_some_and(|timer| timer <= now.instant) {
-            self.next_tick = now.instant + self.tick;
-            self.disk_activity.pauses.expect_tick(self.next_tick);
-            if self.shutdown.allows_ticks() && now.instant >= self.quiet_until {
-                self.replica.handle(now, Event::Tick);
-            }
+        if now.instant >= self.replica.next_tick() {
+            self.disk_activity.pauses.expect_tick(now.instant + self.replica.tick_interval());
+            self.replica.handle(now, Event::Tick);
         }
     }
 
@@ -377,7 +309,7 @@ impl EventLoop {
         if (serving_state != published || now >= due)
             && self.output.shared.health_monitor.try_publish(self.replica.condition(), now)
         {
-            self.published = (serving_state, now + self.tick / 2);
+            self.published = (serving_state, now + self.replica.tick_interval() / 2);
             self.meet_archiver(false);
         }
     }
