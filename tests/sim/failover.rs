@@ -56,8 +56,10 @@ impl World {
             |action: &Action| matches!(action, Action::ToShard(_, ToShard::RoleChanged(ServingState::Following)));
         for action in actions.iter_mut().skip_while(|action| !resumes(action)) {
             match (self.plan.sabotage, action) {
-                (Some(Sabotage::LostResend), Action::ToLeader(_, bytes)) => *bytes = with_first_write(bytes, 0),
-                (Some(Sabotage::DoubledResend), Action::ToLeader(_, bytes)) => *bytes = with_first_write(bytes, 2),
+                (Some(Sabotage::LostResend), Action::ToLeader(_, bytes)) => *bytes = with_first_write(bytes, 0).into(),
+                (Some(Sabotage::DoubledResend), Action::ToLeader(_, bytes)) => {
+                    *bytes = with_first_write(bytes, 2).into()
+                }
                 (Some(Sabotage::SilentCatchUp), Action::ToShard(_, ToShard::Published(published))) => {
                     let sub_batches = published.sub_batches.iter().map(without_changes).collect();
                     *published = Arc::new(Published { sub_batches, decided: published.decided });

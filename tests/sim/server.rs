@@ -805,7 +805,7 @@ impl World {
             }
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),
-            Action::ToLink(link, bytes) => self.send_to_link(server, link, bytes),
+            Action::ToLink(link, bytes) => self.send_to_link(server, link, bytes.into()),
             Action::SnapshotToLink { link, version, sessions, configuration } => {
                 self.lineage_to_link(server, link);
                 let bytes = self.snapshot_stream(&version, sessions, configuration.as_deref());
@@ -817,7 +817,7 @@ impl World {
             Action::LookUpMember(_) => panic!("all servers have the same address here"),
             Action::Dial(dial, leader) => self.begin_dial(server, dial, leader),
             Action::DialMasters(..) => panic!("no server has observer masters here"),
-            Action::ToLeader(dial, bytes) => self.send_to_leader(server, dial, bytes),
+            Action::ToLeader(dial, bytes) => self.send_to_leader(server, dial, bytes.into()),
             Action::HangUp(dial) => self.hang_up(server, dial),
         }
     }

@@ -11,6 +11,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+
 use super::message::{ShardBatch, ToShard};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::quorum::{Configurations, Membership};
@@ -151,7 +153,7 @@ pub enum Action {
     /// learner connections.
     Listen(bool),
     /// Send to a learner.
-    ToLink(LinkId, Vec<u8>),
+    ToLink(LinkId, Bytes),
     /// Send a snapshot to a learner, in Apache's format. The snapshot must keep its place in the order of the messages
     /// on this link.
     SnapshotToLink {
@@ -189,7 +191,7 @@ pub enum Action {
     /// Like [`Action::Dial`], but connect to the `observerMasterPort` of the first of these followers that accepts.
     DialMasters(DialId, Vec<ServerId>),
     /// Send these bytes to the leader.
-    ToLeader(DialId, Vec<u8>),
+    ToLeader(DialId, Bytes),
     /// Close the connection to the leader, and report no more events for it.
     HangUp(DialId),
 }

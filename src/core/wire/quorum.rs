@@ -34,6 +34,12 @@ pub const IDENTITIES_BYTES_MAX: usize = 1 << 20;
 /// The protocol version: ZAB 1.0 with LEADERINFO and ACKEPOCH. Peers with an older version are rejected.
 pub const PROTOCOL_VERSION: i32 = 0x10000;
 
+/// The length in bytes of a packet's head: its type, its zxid and the length of its data.
+pub const PACKET_HEAD_LEN: usize = 16;
+
+/// The length in bytes of a packet without data and identities.
+pub const PACKET_LEN_MIN: usize = PACKET_HEAD_LEN + 4;
+
 /// The type of a quorum packet.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(transparent)]
@@ -149,15 +155,14 @@ impl QuorumPacket {
     /// Encoded length in bytes.
     pub fn encoded_len(&self) -> usize {
         let ids = self.authinfo.as_deref().unwrap_or_default().iter().map(Id::encoded_len).sum::<usize>();
-        20 + self.data.as_ref().map_or(0, Bytes::len) + ids
+        PACKET_LEN_MIN + self.data.as_ref().map_or(0, Bytes::len) + ids
     }
 
     /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.reserve(self.encoded_len());
-        out.put_i32(self.kind.0);
-        out.put_i64(self.zxid.0);
-        out.put_buffer(self.data.as_deref());
+        out.put_bytes(&packet_head(self.kind, self.zxid, self.data.as_deref()));
+        out.put_bytes(self.data.as_deref().unwrap_or_default());
         match &self.authinfo {
             None => out.put_i32(-1),
             Some(ids) => {
@@ -312,12 +317,31 @@ fn read_trust(reader: &mut Reader<'_>) -> Trust {
 /// Appends an already committed transaction as two packets, PROPOSAL and then COMMIT. A learner expects this form while
 /// it synchronizes, before NEWLEADER.
 pub fn put_committed(out: &mut Vec<u8>, zxid: Zxid, record: &[u8]) {
-    out.reserve(40 + record.len());
-    out.put_i32(PacketType::PROPOSAL.0);
-    out.put_i64(zxid.0);
-    out.put_buffer(Some(record));
+    out.reserve(2 * PACKET_LEN_MIN + record.len());
+    put_packet(out, PacketType::PROPOSAL, zxid, Some(record));
+    put_packet(out, PacketType::COMMIT, zxid, None);
+}
+
+/// Appends a packet without identities.
+#[inline]
+pub fn put_packet(out: &mut Vec<u8>, kind: PacketType, zxid: Zxid, data: Option<&[u8]>) {
+    out.put_bytes(&packet_head(kind, zxid, data));
+    out.put_bytes(data.unwrap_or_default());
     out.put_i32(-1);
-    QuorumPacket::new(PacketType::COMMIT, zxid).encode(out);
+}
+
+/// What precedes a packet's `data`.
+///
+/// # Panics
+/// If the data has 2 GiB or more.
+#[inline]
+pub fn packet_head(kind: PacketType, zxid: Zxid, data: Option<&[u8]>) -> [u8; PACKET_HEAD_LEN] {
+    let len = data.map_or(-1, |data| i32::try_from(data.len()).expect("a packet has less than 2 GiB of data"));
+    let mut head = [0; PACKET_HEAD_LEN];
+    head[..4].copy_from_slice(&kind.0.to_be_bytes());
+    head[4..12].copy_from_slice(&zxid.0.to_be_bytes());
+    head[12..].copy_from_slice(&len.to_be_bytes());
+    head
 }
 
 /// The data of REQUEST: a client request that a learner forwards to the leader.
@@ -453,16 +477,13 @@ pub struct PacketReader {
     identities: Identities,
 }
 
-/// The length in bytes of a packet's header: its type, its zxid and the length of its data.
-const HEAD: usize = 16;
-
 impl PacketReader {
     /// Creates a reader that rejects packets with more than `data_max` bytes of data. For comparison, Apache's limit is
     /// `jute.maxbuffer` plus `zookeeper.jute.maxbuffer.extrasize`, 2 MiB in total by default.
     pub fn new(data_max: usize) -> Self {
         Self {
             unread: BytesMut::new(),
-            needed: HEAD + 4,
+            needed: PACKET_LEN_MIN,
             data_max,
             scan: None,
             oversized: None,
@@ -483,7 +504,7 @@ impl PacketReader {
     /// Takes all buffered bytes after the last packet, so that the caller can read a snapshot from them. The caller
     /// must `push` back any bytes that follow the snapshot.
     pub fn take_rest(&mut self) -> Bytes {
-        self.needed = HEAD + 4;
+        self.needed = PACKET_LEN_MIN;
         self.unread.split().freeze()
     }
 
@@ -499,6 +520,40 @@ impl PacketReader {
             let (_session, _cxid, op) = (request.i64().ok()?, request.i32().ok()?, request.i32().ok()?);
             Some((OpCode(op), request.rest()))
         })
+    }
+
+    /// Lends the type, the zxid and the data of each packet to `take`, until that returns false. Returns how many it took.
+    ///
+    /// It also stops at a packet that is incomplete, is invalid or has identities. [`Self::next_packet`] handles those.
+    #[inline]
+    pub fn take_while(&mut self, mut take: impl FnMut(PacketType, Zxid, Option<&[u8]>) -> bool) -> usize {
+        if self.oversized.is_some() {
+            return 0;
+        }
+        let (mut reader, mut count, mut left) = (Reader::new(&self.unread), 0, self.unread.len());
+        while let (Ok(kind), Ok(zxid), Ok(data), Ok(-1)) = (reader.i32(), reader.i64(), reader.buffer(), reader.i32())
+            && data.is_none_or(|data| data.len() <= self.data_max)
+            && take(PacketType(kind), Zxid(zxid), data)
+        {
+            (count, left) = (count + 1, reader.rest().len());
+        }
+        if count > 0 {
+            self.unread.advance(self.unread.len() - left);
+            self.needed = PACKET_LEN_MIN;
+        }
+        count
+    }
+
+    /// Takes the ACKs of consecutive proposals that come next. Returns their number and the last, which implies the others.
+    pub fn take_acks(&mut self) -> Option<(usize, QuorumPacket)> {
+        let mut last = None;
+        let count = self.take_while(|kind, zxid, _| {
+            let is_next = zxid.counter() > 0 && last.is_none_or(|last: Zxid| last.0 == zxid.0 - 1);
+            let is_taken = kind == PacketType::ACK && is_next;
+            last = if is_taken { Some(zxid) } else { last };
+            is_taken
+        });
+        last.map(|zxid| (count, QuorumPacket::new(PacketType::ACK, zxid)))
     }
 
     /// Returns the next packet, or `None` if it has not arrived completely yet.
@@ -520,7 +575,7 @@ impl PacketReader {
                 Some(usize::try_from(len).ok().filter(|len| *len <= self.data_max).ok_or(DecodeError::BadLength(len))?)
             }
         };
-        let data_end = HEAD + data_len.unwrap_or(0);
+        let data_end = PACKET_HEAD_LEN + data_len.unwrap_or(0);
         if self.unread.len() < data_end + 4 {
             self.needed = data_end + 4;
             return Ok(None);
@@ -551,7 +606,7 @@ impl PacketReader {
             }
         };
         let packet = self.unread.split_to(total);
-        self.needed = HEAD + 4;
+        self.needed = PACKET_LEN_MIN;
         Ok(Some(finish(packet, kind, zxid, data_len, authinfo)))
     }
 
@@ -564,7 +619,7 @@ impl PacketReader {
         let passed = oversized.scan.next.min(self.unread.len());
         self.unread.advance(passed);
         oversized.scan.next -= passed;
-        self.needed = if is_whole { HEAD + 4 } else { 1 };
+        self.needed = if is_whole { PACKET_LEN_MIN } else { 1 };
         Ok(self.oversized.take_if(|_| is_whole).map(|oversized| oversized.head))
     }
 
@@ -590,7 +645,7 @@ fn finish(
     authinfo: Option<Identities>,
 ) -> QuorumPacket {
     let data = data_len.map(|len| {
-        bytes.advance(HEAD);
+        bytes.advance(PACKET_HEAD_LEN);
         bytes.truncate(len);
         bytes.freeze()
     });
@@ -679,6 +734,40 @@ mod tests {
             assert_eq!(read, packets, "in pieces of {piece}");
             assert_eq!(reader.unread_len(), 0);
         }
+    }
+
+    #[test]
+    fn lent_packets_equal_the_returned_ones() {
+        let packets = [sample(), sample()].concat();
+        let bytes = encoded(&packets);
+        for piece in 1..=bytes.len() {
+            let (mut reader, mut read, mut lent) = (PacketReader::new(1 << 20), Vec::new(), 0);
+            for chunk in bytes.chunks(piece) {
+                reader.push(chunk);
+                loop {
+                    lent += reader.take_while(|kind, zxid, data| {
+                        read.push(QuorumPacket { kind, zxid, data: data.map(Bytes::copy_from_slice), authinfo: None });
+                        true
+                    });
+                    let Some(packet) = reader.next_packet().unwrap() else { break };
+                    read.push(packet);
+                }
+            }
+            assert_eq!((&read, lent), (&packets, 6), "in pieces of {piece}");
+        }
+        let mut reader = PacketReader::new(2);
+        reader.push(&encoded(&sample()[1..]));
+        assert_eq!((reader.take_while(|_, _, _| true), reader.next_packet()), (0, Err(DecodeError::BadLength(3))));
+    }
+
+    #[test]
+    fn only_the_acks_of_consecutive_proposals_are_joined() {
+        let ack = |zxid| QuorumPacket::new(PacketType::ACK, Zxid(zxid));
+        let mut reader = PacketReader::new(0);
+        reader.push(&encoded(&[1, 2, 3, 5, (1 << 32) - 1, 1 << 32].map(ack)));
+        let taken: Vec<_> = std::iter::from_fn(|| reader.take_acks()).collect();
+        assert_eq!(taken, [(3, ack(3)), (1, ack(5)), (1, ack((1 << 32) - 1))]);
+        assert_eq!(reader.next_packet(), Ok(Some(ack(1 << 32))), "that of NEWLEADER or UPTODATE");
     }
 
     #[test]

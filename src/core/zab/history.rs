@@ -10,23 +10,17 @@
 //! A correct history has no gaps. If a new record does not directly follow the last one, the ring is emptied, so that
 //! no DIFF can pass the gap on to a learner (ZOOKEEPER-4925, ZOOKEEPER-4352).
 
-use std::collections::VecDeque;
-
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::follows;
+use super::proposals::{ProposalQueue, ProposalWriter, Proposals};
 use super::queues::QueueLimits;
 use crate::ids::{Epoch, Zxid};
-
-/// The size of the blocks that hold the records. They are all equal, so a new one fits where the oldest one was.
-const BLOCK_BYTES: usize = 256 << 10;
-/// A larger record gets its own allocation. This bounds the unused end of a block.
-const PACKED_BYTES_MAX: usize = BLOCK_BYTES / 16;
 
 /// Size limits of the history.
 #[derive(Clone, Copy, Debug)]
 pub struct HistoryOptions {
-    /// Maximum total size of the records, in bytes.
+    /// Maximum total size of the records as packets, in bytes.
     pub bytes_max: usize,
     /// Maximum number of records.
     pub count_max: usize,
@@ -42,7 +36,7 @@ impl Default for HistoryOptions {
     fn default() -> Self {
         // The history should nearly always be limited by its size in bytes, so `count_max` is high. A busy server
         // writes 100,000 small records per second, and would quickly reach a low `count_max`. The count still needs a
-        // limit, because each record costs 40 bytes of memory in addition to its data.
+        // limit, because a lone record costs 48 bytes of memory in addition to its packet.
         Self { bytes_max: QueueLimits::MAX.history, count_max: 500_000, count_min: 1, piece_bytes: 4 << 20 }
     }
 }
@@ -51,10 +45,7 @@ impl Default for HistoryOptions {
 #[derive(Clone, Debug)]
 pub struct History {
     options: HistoryOptions,
-    records: VecDeque<(Zxid, Bytes)>,
-    /// The unused end of the newest block.
-    block: BytesMut,
-    bytes: usize,
+    records: ProposalQueue,
     base: Zxid,
     last_processed: Zxid,
 }
@@ -62,64 +53,38 @@ pub struct History {
 impl History {
     /// Creates an empty history for a tree whose last applied transaction is `last_processed`.
     pub fn new(options: HistoryOptions, last_processed: Zxid) -> Self {
-        Self {
-            options,
-            records: VecDeque::new(),
-            block: BytesMut::new(),
-            bytes: 0,
-            base: last_processed,
-            last_processed,
-        }
+        Self { options, records: ProposalQueue::default(), base: last_processed, last_processed }
     }
 
     /// Creates a history from recovered `records`, in order. `base` is the tree's zxid before the first one.
     pub fn recovered(options: HistoryOptions, base: Zxid, records: impl IntoIterator<Item = (Zxid, Bytes)>) -> Self {
-        let mut history = Self::new(options, base);
+        let (mut history, mut writer) = (Self::new(options, base), ProposalWriter::default());
         for (zxid, record) in records {
-            history.push(zxid, &record);
+            writer.push(zxid, &record);
+            writer.take().for_each(|proposals| history.push(proposals));
         }
         history
     }
 
-    /// Appends a record that is committed, or left from a role. It is copied, because a reference would keep the whole
-    /// buffer in which it arrived, and the limits would not count that.
+    /// Appends records that are committed, or left from a role. Records that were pushed together are dropped together.
     ///
     /// # Panics
-    /// If `zxid` does not increase, which means that the record was applied twice.
-    pub fn push(&mut self, zxid: Zxid, record: &[u8]) {
-        assert!(
-            zxid > self.last_processed,
-            "record {zxid} was pushed into a history that is already at {}",
-            self.last_processed
-        );
-        if follows(self.last_record(), zxid) {
-            self.bytes += record.len();
-            let record = self.copy(record);
-            self.records.push_back((zxid, record));
-        } else {
-            self.records.clear();
-            self.bytes = 0;
-            self.base = zxid;
+    /// If the zxids do not increase, which means that a record was applied twice.
+    pub fn push(&mut self, proposals: Proposals) {
+        let (first, before) = (proposals.first(), std::mem::replace(&mut self.last_processed, proposals.last()));
+        assert!(first > before, "record {first} was pushed into a history that is already at {before}");
+        if !follows(self.last_record(), first) {
+            return self.reset(proposals.last());
         }
-        self.last_processed = zxid;
-        while self.records.len() > self.options.count_max
-            || (self.bytes > self.options.bytes_max && self.records.len() > self.options.count_min)
+        self.records.push(proposals);
+        let HistoryOptions { bytes_max, count_max, count_min, .. } = self.options;
+        while (self.records.len() > count_max || self.records.packet_bytes() > bytes_max)
+            && let Some(oldest) = self.records.front()
+            && self.records.len() - oldest.count() >= count_min.min(count_max)
         {
-            let (zxid, record) = self.records.pop_front().expect("a history over its limit is not empty");
-            self.bytes -= record.len();
-            self.base = zxid;
+            self.base = oldest.last();
+            self.records.pop_through(self.base);
         }
-    }
-
-    fn copy(&mut self, record: &[u8]) -> Bytes {
-        if record.len() > PACKED_BYTES_MAX {
-            return Bytes::copy_from_slice(record);
-        }
-        if self.block.capacity() < record.len() {
-            self.block = BytesMut::with_capacity(BLOCK_BYTES);
-        }
-        self.block.extend_from_slice(record);
-        self.block.split().freeze()
     }
 
     /// Call this once the leader of `epoch` is established. It advances `last_processed` to the start of that epoch, as
@@ -138,10 +103,7 @@ impl History {
         if to < self.base {
             return self.reset(to);
         }
-        while self.records.back().is_some_and(|(zxid, _)| *zxid > to) {
-            let (_, record) = self.records.pop_back().expect("the history has a last record");
-            self.bytes -= record.len();
-        }
+        self.records.truncate(to);
         self.last_processed = self.last_processed.min(to);
     }
 
@@ -162,7 +124,7 @@ impl History {
 
     /// The last record's zxid, or `base` if there is none.
     pub fn last_record(&self) -> Zxid {
-        self.records.back().map_or(self.base, |(zxid, _)| *zxid)
+        self.records.last().unwrap_or(self.base)
     }
 
     /// Whether there is no record.
@@ -172,20 +134,20 @@ impl History {
 
     /// Whether there is a record with this zxid.
     pub fn contains(&self, zxid: Zxid) -> bool {
-        self.records.binary_search_by_key(&zxid, |(zxid, _)| *zxid).is_ok()
+        zxid > self.base && self.records.reaching_beyond(Zxid(zxid.0 - 1)).next().is_some_and(|run| run.first() <= zxid)
     }
 
     /// The records after `zxid`, in order.
-    pub fn after(&self, zxid: Zxid) -> impl Iterator<Item = &(Zxid, Bytes)> {
-        self.records.range(self.records.partition_point(|(other, _)| *other <= zxid)..)
+    pub fn after(&self, zxid: Zxid) -> impl Iterator<Item = (Zxid, Bytes)> {
+        self.records
+            .reaching_beyond(zxid)
+            .flat_map(Proposals::shared_records)
+            .skip_while(move |(other, _)| *other <= zxid)
     }
 
     /// Returns the zxid of the last record before `zxid`, or `base` if there is no such record.
     pub(super) fn before(&self, zxid: Zxid) -> Zxid {
-        match self.records.partition_point(|(other, _)| *other < zxid) {
-            0 => self.base,
-            index => self.records[index - 1].0,
-        }
+        self.records.before(zxid).unwrap_or(self.base)
     }
 }
 
@@ -202,31 +164,34 @@ mod tests {
     }
 
     fn zxids(history: &History) -> Vec<Zxid> {
-        history.after(Zxid::ZERO).map(|(zxid, _)| *zxid).collect()
+        history.after(Zxid::ZERO).map(|(zxid, _)| zxid).collect()
     }
 
     #[test]
-    fn records_of_any_size_are_kept_without_their_buffer() {
-        let buffer: Bytes = (0..2 * BLOCK_BYTES).map(|at| (at % 251) as u8).collect();
-        let lens = [0, 1, PACKED_BYTES_MAX, PACKED_BYTES_MAX + 1, 1000, BLOCK_BYTES + 1].into_iter().cycle().take(300);
-        let records = || (1..).zip(lens.clone()).map(|(at, len)| (zxid(1, at as u32), buffer.slice(at..at + len)));
-        let history = History::recovered(HistoryOptions::default(), zxid(1, 0), records());
-        assert!(buffer.is_unique());
-        assert!(history.after(Zxid::ZERO).cloned().eq(records()));
+    fn a_batch_is_dropped_as_a_whole_but_read_and_truncated_by_the_record() {
+        let (mut history, mut writer) = (small(7, 1000, 1), ProposalWriter::default());
+        for counters in [5..=7, 8..=10, 11..=13] {
+            counters.for_each(|counter| writer.push(zxid(1, counter), b"12"));
+            writer.take().for_each(|proposals| history.push(proposals));
+        }
+        history.truncate(zxid(1, 12));
+        assert_eq!((history.base(), history.before(zxid(1, 10))), (zxid(1, 7), zxid(1, 9)));
+        assert!(history.after(zxid(1, 8)).map(|(zxid, _)| zxid.counter()).eq(9..=12));
+        assert!((5..15).filter(|counter| history.contains(zxid(1, *counter))).eq(8..=12));
     }
 
     #[test]
     fn history_is_bounded_by_count_and_bytes_but_keeps_a_minimum_of_records() {
         let mut history = small(3, 1000, 1);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), &[0; 10]);
+            history.push(Proposals::one(zxid(1, counter), &[0; 10]));
         }
         assert_eq!(zxids(&history), [zxid(1, 7), zxid(1, 8), zxid(1, 9)]);
-        assert_eq!((history.base(), history.bytes, history.records.len()), (zxid(1, 6), 30, 3));
+        assert_eq!((history.base(), history.records.record_bytes(), history.records.len()), (zxid(1, 6), 30, 3));
 
         let mut history = small(100, 25, 2);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), &[0; 20]);
+            history.push(Proposals::one(zxid(1, counter), &[0; 20]));
         }
         assert_eq!(zxids(&history), [zxid(1, 8), zxid(1, 9)]);
     }
@@ -234,14 +199,14 @@ mod tests {
     #[test]
     fn zk4925_a_zxid_gap_clears_the_history() {
         let mut history = small(100, 1000, 1);
-        history.push(zxid(1, 5), &[]);
-        history.push(zxid(1, 7), &[]);
+        history.push(Proposals::one(zxid(1, 5), &[]));
+        history.push(Proposals::one(zxid(1, 7), &[]));
         assert!(history.is_empty());
         assert_eq!((history.base(), history.last_processed()), (zxid(1, 7), zxid(1, 7)));
-        history.push(zxid(3, 1), &[]);
+        history.push(Proposals::one(zxid(3, 1), &[]));
         assert_eq!(zxids(&history), [zxid(3, 1)]);
         // It is also a gap if the first zxid of a new epoch has a counter other than 1.
-        history.push(zxid(4, 2), &[]);
+        history.push(Proposals::one(zxid(4, 2), &[]));
         assert!(history.is_empty());
     }
 
@@ -249,21 +214,24 @@ mod tests {
     #[should_panic(expected = "already at 0x100000005")]
     fn pushing_the_same_zxid_twice_panics() {
         let mut history = small(100, 1000, 1);
-        history.push(zxid(1, 5), &[]);
-        history.push(zxid(1, 5), &[]);
+        history.push(Proposals::one(zxid(1, 5), &[]));
+        history.push(Proposals::one(zxid(1, 5), &[]));
     }
 
     #[test]
     fn truncation_and_epochs() {
         let mut history = small(100, 1000, 1);
         for counter in 5..=9 {
-            history.push(zxid(1, counter), b"12");
+            history.push(Proposals::one(zxid(1, counter), b"12"));
         }
         history.truncate(zxid(1, 7));
-        assert_eq!((history.last_record(), history.last_processed(), history.bytes), (zxid(1, 7), zxid(1, 7), 6));
+        assert_eq!(
+            (history.last_record(), history.last_processed(), history.records.record_bytes()),
+            (zxid(1, 7), zxid(1, 7), 6)
+        );
         history.epoch_started(Epoch(2));
         assert_eq!((history.last_record(), history.last_processed()), (zxid(1, 7), zxid(2, 0)));
-        history.push(zxid(2, 1), &[]);
+        history.push(Proposals::one(zxid(2, 1), &[]));
         assert_eq!(history.before(zxid(2, 1)), zxid(1, 7));
         assert_eq!(history.before(zxid(1, 5)), zxid(1, 4));
         assert!(history.contains(zxid(1, 6)) && !history.contains(zxid(1, 8)));

@@ -77,7 +77,9 @@
 mod history;
 mod leader;
 mod learner;
+mod proposals;
 mod queues;
+mod run;
 mod settings;
 #[cfg(test)]
 mod tests;
@@ -100,7 +102,9 @@ pub use leader::{
     Outstanding, Parting,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase};
+pub use proposals::{ProposalQueue, ProposalWriter, Proposals};
 pub use queues::QueueLimits;
+pub use run::Run;
 pub use settings::Settings;
 
 /// Identifies a connection to the quorum port. The caller assigns the numbers.

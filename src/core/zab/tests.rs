@@ -9,7 +9,7 @@ mod records;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use self::cluster::{Cluster, Fault, Marks};
-pub(super) use self::records::record;
+pub(super) use self::records::{packets_of, record};
 
 fn run(seed: u64, fault: Fault) -> Marks {
     let mut cluster = Cluster::new(seed, fault);

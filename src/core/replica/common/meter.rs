@@ -70,13 +70,13 @@ impl Meter {
         *max = len.max(*max);
     }
 
-    /// Counts a transaction that this learner has applied. `created_at` is the time at which the leader created it.
-    pub(crate) fn count_followed(&mut self, now: WallTime, created_at: WallTime) {
+    /// Counts transactions that this learner has applied. `created_at` is the time at which the leader created them.
+    pub(crate) fn count_followed(&mut self, now: WallTime, created_at: WallTime, count: u64) {
         for counter in [Counter::Transactions, Counter::Commits, Counter::CommitsReceived] {
-            self.metrics.add(counter, 1);
+            self.metrics.add(counter, count);
         }
-        self.record_remote(Latency::CommitHeard, now, created_at, 1);
-        self.record_remote(Latency::Applied, now, created_at, 1);
+        self.record_remote(Latency::CommitHeard, now, created_at, count);
+        self.record_remote(Latency::Applied, now, created_at, count);
     }
 
     pub(super) const fn count_ended_session(&mut self) {

@@ -16,7 +16,7 @@ use crate::ids::{Epoch, Zxid};
 use crate::replica::common::{Common, SavedWrite};
 use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::time::Instant;
-use crate::zab::History;
+use crate::zab::{History, Proposals};
 
 /// The outcome of a leader's or learner's work. After an error, the role must do nothing more.
 pub(crate) type Step = Result<(), StepDown>;
@@ -76,6 +76,12 @@ impl Context<'_> {
     /// `reconfigEnabled`: whether clients or other servers can change the configuration.
     pub(super) fn is_reconfig_enabled(&self) -> bool {
         self.common.pipeline().options().reconfig_enabled
+    }
+
+    /// Adds committed records to the history, and counts them.
+    pub(super) fn add_to_history(&mut self, proposals: Proposals) {
+        self.stats.count_commits(proposals.count() as u64);
+        self.history.push(proposals);
     }
 
     /// Publishes the batches that are ready, together with the time at which this member's lease ends.

@@ -31,8 +31,8 @@ impl Stats {
         self.commits = 0;
     }
 
-    pub(super) const fn count_commit(&mut self) {
-        self.commits += 1;
+    pub(super) const fn count_commits(&mut self, count: u64) {
+        self.commits += count;
     }
 
     /// Builds the part of the report that is common to all roles. A leader or learner then adds its own figures.

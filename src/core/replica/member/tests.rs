@@ -317,8 +317,8 @@ impl World {
                 // Drop the packet if the leader has already closed the connection.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
                 Action::ToLeader(..) if self.cut.contains(&id) || self.is_leader_deaf => {}
-                Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes),
-                Action::ToLink(link, bytes) => self.send_to_link(link, bytes),
+                Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes.into()),
+                Action::ToLink(link, bytes) => self.send_to_link(link, bytes.into()),
                 Action::CloseLink(link) => {
                     for (learner, (dial, ..)) in self.links.extract_if(.., |_, (.., other)| *other == link) {
                         self.events.push_back((learner, Event::LeaderLost(dial)));

@@ -7,28 +7,17 @@
 //! An ACK is cumulative: it also acknowledges all earlier proposals on the same link. This holds because a link is FIFO
 //! and a learner has a single log.
 
-use bytes::Bytes;
-
 use super::lease::PingTimes;
 use super::{Leader, LeaderAction, LeaderPhase, LinkId, OUTSTANDING_MAX};
 use crate::ids::{ServerId, SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
-use crate::zab::follows;
+use crate::zab::{Proposals, Run, follows};
 
 /// The maximum number of moved sessions that the leader lists in one ping. This list tells a learner which of its
 /// sessions have moved to another server. A session that does not fit is left out. If the learner reports activity for
 /// that session again, the leader lists it in a later ping.
 const MOVED_MAX: usize = 4096;
-
-/// An uncommitted proposal.
-#[derive(Clone, Debug)]
-pub(super) struct Proposal {
-    pub(super) zxid: Zxid,
-    pub(super) record: Bytes,
-    /// Whether this is the last record of a batch. See [`Leader::propose`].
-    ends_batch: bool,
-}
 
 /// A client's `sync` request that is not yet answered.
 #[derive(Debug)]
@@ -59,7 +48,7 @@ impl Leader {
     /// requests back. It may still propose the transactions that it has already created.
     pub fn has_space(&self) -> bool {
         self.outstanding.len() + self.syncs.len() < OUTSTANDING_MAX
-            && self.outstanding_bytes < self.options.settings.queues.uncommitted
+            && self.outstanding.record_bytes() < self.options.settings.queues.uncommitted
     }
 
     /// The number of proposals that wait for a quorum.
@@ -67,50 +56,48 @@ impl Leader {
         self.outstanding.len()
     }
 
-    /// Sends a transaction to all followers. At the same time, the caller appends the transaction to the leader's log.
+    /// Sends transactions to all followers. At the same time, the caller appends them to the leader's log.
     /// This function never waits. A transaction that follows an uncommitted reconfiguration is sent only after that
     /// reconfiguration commits. It is never sent if the reconfiguration chooses another leader.
     ///
     /// At the last zxid of the epoch, the leader steps down instead of proposing (ZOOKEEPER-1277). The caller then
-    /// drops this transaction and all other uncommitted ones.
+    /// drops these transactions and all other uncommitted ones.
     ///
-    /// `ends_batch` marks the last record of a batch. The leader commits only whole batches, because it may have to
+    /// `ends_batch` marks the last part of a batch. The leader commits only whole batches, because it may have to
     /// send a learner a snapshot of the committed state. The caller can take such a snapshot only at the end of a
     /// batch.
     ///
     /// # Panics
-    /// If the leader is not established, or the zxid is not the next one.
-    pub fn propose(&mut self, now: Instant, zxid: Zxid, record: Bytes, ends_batch: bool) {
+    /// If the leader is not established, or the first zxid is not the next one.
+    pub fn propose(&mut self, now: Instant, proposals: Proposals, ends_batch: bool) {
         if self.phase == LeaderPhase::Dead {
             return;
         }
         assert!(self.phase == LeaderPhase::Established, "a proposal before the leader is established");
-        assert!(follows(self.last_proposed, zxid), "proposal {zxid} does not follow {}", self.last_proposed);
-        if zxid.counter() == Zxid::COUNTER_MAX {
+        let (first, last) = (proposals.first(), proposals.last());
+        assert!(follows(self.last_proposed, first), "proposal {first} does not follow {}", self.last_proposed);
+        if last.counter() == Zxid::COUNTER_MAX {
             return self.step_down("zxid counter exhausted, a new epoch is needed".to_owned());
         }
-        self.last_proposed = zxid;
-        if !self.must_defer(zxid) {
-            self.send_proposal(now, zxid, &record);
-        }
-        self.proposed_bytes += record.len() as u64;
-        self.outstanding_bytes += record.len();
         assert!(
-            ends_batch || self.reconfiguration != Some(zxid),
-            "reconfiguration {zxid} must end its batch, because later records need a different quorum"
+            self.reconfiguration.is_none_or(|zxid| !(first..=last).contains(&zxid) || ends_batch && zxid == last),
+            "a reconfiguration must end its batch, because later records need a different quorum"
         );
-        self.outstanding.push_back(Proposal { zxid, record, ends_batch });
+        self.last_proposed = last;
+        if !self.must_defer(first) {
+            self.send_proposals(now, &proposals);
+        }
+        self.proposed_bytes += proposals.record_bytes() as u64;
+        self.batch_ends.extend(ends_batch.then_some(last));
+        self.outstanding.push(proposals);
     }
 
-    pub(super) fn send_proposal(&mut self, now: Instant, zxid: Zxid, record: &Bytes) {
-        for (id, link) in &mut self.links {
-            if link.is_forwarding() && !link.observer {
-                if link.has_joined() {
-                    link.lag.proposed(now, zxid);
-                }
-                let packet = QuorumPacket::with_data(PacketType::PROPOSAL, zxid, record.clone());
-                self.actions.push_back(LeaderAction::Send { link: *id, packet });
+    pub(super) fn send_proposals(&mut self, now: Instant, proposals: &Proposals) {
+        for (id, link) in self.links.iter_mut().filter(|(_, link)| link.is_forwarding() && !link.observer) {
+            if link.has_joined() {
+                link.lag.proposed(now, proposals.first(), proposals.last());
             }
+            self.actions.push_back(LeaderAction::SendRun { link: *id, run: Run::Proposals(proposals.clone()) });
         }
     }
 
@@ -158,47 +145,17 @@ impl Leader {
         let mut acks = vec![(self.durable, self.options.my_id)];
         acks.extend(self.links.values().filter(|link| link.has_joined()).map(|link| (link.acked, link.server)));
         let Some(acked) = self.commit_limit(acks) else { return false };
-        let whole = self
-            .outstanding
-            .iter()
-            .take_while(|proposal| proposal.zxid <= acked)
-            .filter(|proposal| proposal.ends_batch);
-        let Some(through) = whole.take(self.batches_allowed()).last().map(|proposal| proposal.zxid) else {
-            return false;
-        };
+        let batches = self.batch_ends.partition_point(|end| *end <= acked).min(self.batches_allowed());
+        let Some(through) = self.batch_ends.drain(..batches).next_back() else { return false };
         let reconfigures = self.reconfiguration == Some(through);
         // A reconfiguration can require a new leader. In that case, choose the voter that has acknowledged the most
         // proposals.
         let designated = reconfigures.then(|| self.designated_leader(through));
-        let outstanding_bytes = self.outstanding_bytes;
-        while let Some(Proposal { zxid, record, .. }) =
-            self.outstanding.pop_front_if(|proposal| proposal.zxid <= through)
-        {
-            self.outstanding_bytes -= record.len();
-            // Answer the `sync` requests that arrived before this proposal. That is safe, because the quorum's
-            // acknowledgment of the proposal proves that this server still leads. The answers must go out before the
-            // COMMIT, because an Apache learner expects responses in request order. If the order is wrong, that learner
-            // stops answering all its clients.
-            self.answer_syncs_while(|sync| sync.after < zxid);
-            let activates = designated.filter(|_| zxid == through);
-            for (id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
-                let packet = match (activates, link.observer) {
-                    (None, false) => QuorumPacket::new(PacketType::COMMIT, zxid),
-                    (None, true) => QuorumPacket::with_data(PacketType::INFORM, zxid, record.clone()),
-                    (Some(designated), false) => {
-                        let data = Bytes::copy_from_slice(&designated.0.to_be_bytes());
-                        QuorumPacket::with_data(PacketType::COMMITANDACTIVATE, zxid, data)
-                    }
-                    (Some(designated), true) => {
-                        let data = [&designated.0.to_be_bytes()[..], &record].concat();
-                        QuorumPacket::with_data(PacketType::INFORMANDACTIVATE, zxid, Bytes::from(data))
-                    }
-                };
-                self.actions.push_back(LeaderAction::Send { link: *id, packet });
-            }
-        }
+        let outstanding_bytes = self.outstanding.record_bytes();
+        self.send_commits(if reconfigures { Zxid(through.0 - 1) } else { through }, None);
+        self.send_commits(through, designated);
         self.committed = through;
-        self.charge_commit(outstanding_bytes - self.outstanding_bytes);
+        self.charge_commit(outstanding_bytes - self.outstanding.record_bytes());
         self.act(LeaderAction::Commit { through });
         if let Some(designated) = designated {
             self.activate(designated, false);
@@ -206,6 +163,28 @@ impl Leader {
             self.send_deferred();
         }
         reconfigures
+    }
+
+    /// Tells the learners that the outstanding proposals up to `through` are committed. With a `designated` leader, that
+    /// is one reconfiguration.
+    fn send_commits(&mut self, through: Zxid, designated: Option<ServerId>) {
+        while let Some(first) = self.outstanding.front().map(Proposals::first).filter(|first| *first <= through) {
+            // Answer the `sync` requests that arrived before this proposal. That is safe, because the quorum's
+            // acknowledgment of the proposal proves that this server still leads. The answers must go out before the
+            // COMMIT, because an Apache learner expects responses in request order. If the order is wrong, that learner
+            // stops answering all its clients.
+            self.answer_syncs_while(|sync| sync.after < first);
+            let end = self.syncs.front().map_or(through, |sync| sync.after.min(through));
+            let committed = self.outstanding.pop_through(end).expect("the next sync follows the first proposal");
+            for (&id, link) in self.links.iter().filter(|(_, link)| link.is_forwarding()) {
+                let commits = Run::Bare { kind: PacketType::COMMIT, first, last: committed.last() };
+                self.actions.push_back(match designated {
+                    Some(next) => LeaderAction::Send { link: id, packet: activation(&committed, next, link.observer) },
+                    None if link.observer => LeaderAction::SendRun { link: id, run: Run::Informs(committed.clone()) },
+                    None => LeaderAction::SendRun { link: id, run: commits },
+                });
+            }
+        }
     }
 
     /// The last zxid that may be committed now. Records before a reconfiguration need a quorum of the current
@@ -340,4 +319,12 @@ impl Leader {
             self.ping_all();
         }
     }
+}
+
+/// The packet that commits a reconfiguration, and names the `designated` leader.
+fn activation(reconfiguration: &Proposals, designated: ServerId, is_for_observer: bool) -> QuorumPacket {
+    let mut data = designated.0.to_be_bytes().to_vec();
+    reconfiguration.records().filter(|_| is_for_observer).for_each(|(_, record)| data.extend_from_slice(record));
+    let kind = if is_for_observer { PacketType::INFORMANDACTIVATE } else { PacketType::COMMITANDACTIVATE };
+    QuorumPacket::with_data(kind, reconfiguration.last(), data.into())
 }

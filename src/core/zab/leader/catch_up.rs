@@ -22,13 +22,12 @@
 
 use bytes::Bytes;
 
-use super::broadcast::Proposal;
 use super::link::{Handshake, Link};
 use super::{Leader, LeaderAction, LinkId};
 use crate::ids::Zxid;
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
-use crate::zab::{History, INSTALLING};
+use crate::zab::{History, INSTALLING, Run};
 
 /// The backlog, in bytes, at which a learner's keepalive pings stop extending its deadline to acknowledge NEWLEADER.
 /// New proposals pile up for the learner until it acknowledges. Without this limit, a learner that only pings could
@@ -105,10 +104,10 @@ impl Leader {
                 self.note_sent(id, sent);
                 return self.act(LeaderAction::ReportWhenSent { link: id });
             }
-            self.send(id, QuorumPacket::with_data(PacketType::PROPOSAL, *zxid, record.clone()));
-            self.send(id, QuorumPacket::new(PacketType::COMMIT, *zxid));
             bytes += record.len();
-            sent = *zxid;
+            sent = zxid;
+            self.send(id, QuorumPacket::with_data(PacketType::PROPOSAL, zxid, record));
+            self.send(id, QuorumPacket::new(PacketType::COMMIT, zxid));
         }
         self.note_sent(id, sent);
         self.assert_is_committed(history);
@@ -146,12 +145,11 @@ impl Leader {
         if link.observer {
             return;
         }
-        for Proposal { zxid, record, .. } in &self.outstanding {
-            if self.must_defer(*zxid) {
+        for proposals in self.outstanding.iter() {
+            if self.must_defer(proposals.first()) {
                 break;
             }
-            let packet = QuorumPacket::with_data(PacketType::PROPOSAL, *zxid, record.clone());
-            self.actions.push_back(LeaderAction::Send { link: id, packet });
+            self.actions.push_back(LeaderAction::SendRun { link: id, run: Run::Proposals(proposals.clone()) });
         }
     }
 

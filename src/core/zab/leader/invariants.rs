@@ -57,15 +57,11 @@ impl Leader {
         );
         assert!(
             self.outstanding.len() as i64 == last.0 - committed.0
-                && self.outstanding.back().is_none_or(|newest| newest.zxid == last),
+                && self.outstanding.last().is_none_or(|newest| newest == last),
             "{} proposals are outstanding after {committed} through {last}",
             self.outstanding.len()
         );
-        assert!(
-            !self.outstanding.is_empty() || self.outstanding_bytes == 0,
-            "{} bytes are outstanding without a proposal",
-            self.outstanding_bytes
-        );
+        assert!(self.batch_ends.front().is_none_or(|end| *end > committed), "a batch is left behind {committed}");
         if let Some(zxid) = self.reconfiguration {
             let proposed = self.options.configurations.proposed().map(|next| next.version);
             assert!(zxid > committed, "the reconfiguration {zxid} is committed and not active");

@@ -274,12 +274,9 @@ pub(super) struct Lag {
 }
 
 impl Lag {
-    pub(super) fn proposed(&mut self, now: Instant, zxid: Zxid) {
-        if self.oldest.is_none() {
-            self.oldest = Some((zxid, now));
-        } else {
-            self.newest = Some((zxid, now));
-        }
+    pub(super) fn proposed(&mut self, now: Instant, first: Zxid, last: Zxid) {
+        self.oldest.get_or_insert((first, now));
+        self.newest = Some((last, now));
     }
 
     pub(super) fn acked(&mut self, through: Zxid) {

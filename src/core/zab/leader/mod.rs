@@ -41,7 +41,7 @@ use self::keys::Keys;
 use self::link::{Handshake, Link};
 use self::throttle::Throttle;
 pub use self::transfer::Goal;
-use super::{History, LinkId, Options, next_action};
+use super::{History, LinkId, Options, ProposalQueue, Run, next_action};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Lineage;
 use crate::quorum::Membership;
@@ -82,6 +82,13 @@ pub enum LeaderAction {
         link: LinkId,
         /// The packet to send.
         packet: QuorumPacket,
+    },
+    /// Like [`Self::Send`], for many packets.
+    SendRun {
+        /// The learner's connection.
+        link: LinkId,
+        /// The packets to send.
+        run: Run,
     },
     /// Send a snapshot of the committed tree and sessions, exactly as of `zxid` (the current
     /// [`History::last_processed`]). On this link, the snapshot must follow all earlier messages and precede all later
@@ -260,8 +267,9 @@ pub struct Leader {
     links: BTreeMap<LinkId, Link>,
     features: Features,
     /// The proposals that are not yet committed, oldest first.
-    outstanding: VecDeque<broadcast::Proposal>,
-    outstanding_bytes: usize,
+    outstanding: ProposalQueue,
+    /// The last zxid of each batch among them.
+    batch_ends: VecDeque<Zxid>,
     /// The total number of bytes proposed so far.
     proposed_bytes: u64,
     last_proposed: Zxid,
@@ -309,8 +317,8 @@ impl Leader {
             discovery: Discovery::new(&options, now, StateSummary { current, last: last_zxid }, own_epoch),
             links: BTreeMap::new(),
             features: Features::default(),
-            outstanding: VecDeque::new(),
-            outstanding_bytes: 0,
+            outstanding: ProposalQueue::default(),
+            batch_ends: VecDeque::new(),
             proposed_bytes: 0,
             last_proposed: last_zxid,
             committed: Zxid::ZERO,
@@ -695,8 +703,8 @@ impl Leader {
             self.phase = LeaderPhase::Dead;
             self.links.clear();
             self.syncs.clear();
-            self.outstanding.clear();
-            self.outstanding_bytes = 0;
+            self.outstanding = ProposalQueue::default();
+            self.batch_ends.clear();
             self.acks_changed = false;
             self.act(LeaderAction::StepDown { why });
         }

@@ -41,9 +41,7 @@ impl Leader {
             return;
         }
         let outstanding = std::mem::take(&mut self.outstanding);
-        for proposal in &outstanding {
-            self.send_proposal(self.now, proposal.zxid, &proposal.record);
-        }
+        outstanding.iter().for_each(|proposals| self.send_proposals(self.now, proposals));
         self.outstanding = outstanding;
     }
 

@@ -74,7 +74,7 @@ fn plan(history: &History, peer: Zxid, force_snapshot: bool) -> SyncPlan {
     } else {
         // The learner's last zxid, `peer`, is not in the leader's history. Find the leader's first record after `peer`.
         // Send TRUNC if that record has the same epoch as `peer`, and SNAP otherwise.
-        let next = history.after(peer).next().map(|(zxid, _)| *zxid);
+        let next = history.after(peer).next().map(|(zxid, _)| zxid);
         match next {
             Some(next) if next.epoch() == peer.epoch() => SyncPlan::Trunc { to: history.before(peer) },
             _ => SyncPlan::Snap,
@@ -119,7 +119,7 @@ impl Leader {
         link.pass = Some(pass);
         link.deadline = deadline;
         let peer = link.peer_last;
-        let is_too_long = |(_, record): &(Zxid, Bytes)| record.len() > self.options.record_bytes_max;
+        let is_too_long = |(_, record): (Zxid, Bytes)| record.len() > self.options.record_bytes_max;
         // Records that this leader has yet to propose come from another history, for example from before a restore.
         // TRUNC would keep the learner's earlier records of that history.
         let force_snapshot = self.options.settings.force_snapshot_sync || peer > self.last_proposed;
@@ -221,7 +221,7 @@ impl Leader {
 mod tests {
     use super::*;
     use crate::ids::Epoch;
-    use crate::zab::HistoryOptions;
+    use crate::zab::{HistoryOptions, Proposals};
 
     const fn zxid(epoch: u32, counter: u32) -> Zxid {
         Zxid::new(Epoch(epoch), counter)
@@ -331,7 +331,7 @@ mod tests {
     #[test]
     fn zk4925_a_diff_never_spans_a_zxid_gap() {
         let mut history = ring();
-        history.push(zxid(4, 3), &[]);
+        history.push(Proposals::one(zxid(4, 3), &[]));
         assert_eq!(plan(&history, zxid(4, 1), false), SyncPlan::Snap);
         assert_eq!(plan(&history, zxid(2, 1), false), SyncPlan::Snap);
         assert_eq!(plan(&history, zxid(4, 3), false), diff(zxid(4, 3), zxid(4, 3)));

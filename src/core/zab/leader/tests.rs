@@ -12,8 +12,8 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo};
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
-use crate::zab::tests::record;
-use crate::zab::{HistoryOptions, QueueLimits, Settings};
+use crate::zab::tests::{packets_of, record};
+use crate::zab::{HistoryOptions, Proposals, QueueLimits, Settings};
 
 const NOW: Instant = Instant(1_000_000);
 const EPOCH: Epoch = Epoch(5);
@@ -89,12 +89,17 @@ fn ack(zxid: Zxid) -> QuorumPacket {
     packet(PacketType::ACK, zxid)
 }
 
+/// The leader's actions, with one for each packet.
 fn actions(leader: &mut Leader) -> Vec<LeaderAction> {
     leader.check_invariants();
     let mut actions: Vec<_> = std::iter::from_fn(|| leader.poll()).collect();
     leader.advance_ending(leader.now, Outstanding::Nothing);
     actions.extend(std::iter::from_fn(|| leader.poll()));
-    actions
+    let singly = |action| match action {
+        LeaderAction::SendRun { link, run } => packets_of(&run).into_iter().map(|packet| sent(link, packet)).collect(),
+        action => vec![action],
+    };
+    actions.into_iter().flat_map(singly).collect()
 }
 
 /// Feeds a packet to the leader and returns the resulting actions.
@@ -182,7 +187,7 @@ fn join(leader: &mut Leader, link: LinkId, greeting: QuorumPacket, last: Zxid, h
 
 fn propose(leader: &mut Leader, counter: u32) -> Zxid {
     let zxid = zxid(5, counter);
-    leader.propose(NOW, zxid, record((zxid, 1)), true);
+    leader.propose(NOW, Proposals::one(zxid, &record((zxid, 1))), true);
     zxid
 }
 
@@ -517,7 +522,7 @@ fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     leader.link_opened(NOW, C);
     let history = {
         let mut history = history();
-        history.push(first, &record((first, 1)));
+        history.push(Proposals::one(first, &record((first, 1))));
         history
     };
     leader.packet(NOW, C, info(PacketType::OBSERVERINFO, 4, 4), &history);
@@ -617,6 +622,19 @@ fn an_ack_counts_only_on_the_link_on_which_it_came() {
     assert_eq!(feed(&mut leader, B, ack(first)).last(), Some(&LeaderAction::Commit { through: first }));
 }
 
+#[test]
+fn a_batch_is_committed_as_a_whole_and_a_sync_is_answered_at_its_place() {
+    let (mut leader, mut writer) = (established(), crate::zab::ProposalWriter::default());
+    (1..=4).for_each(|counter| writer.push(zxid(5, counter), &record((zxid(5, counter), 1))));
+    leader.sync_request(Some(A), zxid(5, 2));
+    writer.take().for_each(|proposals| leader.propose(NOW, proposals, true));
+    leader.durable(zxid(5, 4));
+    assert_eq!(kinds(&actions(&mut leader), A)[1..], [PacketType::PROPOSAL; 4]);
+    assert_eq!(feed(&mut leader, A, ack(zxid(5, 3))), []);
+    let (commit, sync) = (PacketType::COMMIT, PacketType::SYNC);
+    assert_eq!(kinds(&feed(&mut leader, A, ack(zxid(5, 4))), A), [commit, commit, sync, commit, commit]);
+}
+
 /// The leader steps down before the zxid counter overflows (ZOOKEEPER-1277). ZOOKEEPER-2789 suggested another solution
 /// to the overflow: giving the counter more bits.
 #[test]
@@ -624,12 +642,12 @@ fn zk1277_zk2789_the_leader_steps_down_before_the_counter_overflows() {
     let mut leader = established();
     leader.last_proposed = zxid(5, u32::MAX - 2);
     leader.committed = leader.last_proposed;
-    leader.propose(NOW, zxid(5, u32::MAX - 1), Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(zxid(5, u32::MAX - 1), &[]), true);
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PROPOSAL]);
-    leader.propose(NOW, zxid(5, u32::MAX), Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(zxid(5, u32::MAX), &[]), true);
     let caused = actions(&mut leader);
     assert!(matches!(caused[..], [LeaderAction::StepDown { .. }]), "{caused:?}");
-    leader.propose(NOW, zxid(6, 1), Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(zxid(6, 1), &[]), true);
     assert_eq!((actions(&mut leader), leader.timer()), (vec![], None), "no further actions or timers");
 }
 
@@ -929,9 +947,9 @@ fn a_sync_is_answered_before_a_later_write_is_committed_and_never_before_an_earl
     let (before, after) = (propose(&mut leader, 1), zxid(5, 2));
     // The sync waits for a transaction that is created but not yet proposed.
     leader.sync_request(Some(A), after);
-    leader.propose(NOW, after, Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(after, &[]), true);
     let later = zxid(5, 3);
-    leader.propose(NOW, later, Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(later, &[]), true);
     leader.durable(later);
     actions(&mut leader);
     // The leader may answer the sync only after a quorum has confirmed that it still leads. No learner has answered a
@@ -991,7 +1009,7 @@ fn one_server_alone_is_a_quorum() {
     assert_eq!(actions(&mut leader), [LeaderAction::SaveEpochs { accepted: None, current: Some(Epoch(1)) }]);
     leader.epochs_saved(NOW, Epoch(1), Epoch(1));
     assert_eq!(actions(&mut leader), [LeaderAction::Established { epoch: Epoch(1) }]);
-    leader.propose(NOW, zxid(1, 1), Bytes::new(), true);
+    leader.propose(NOW, Proposals::one(zxid(1, 1), &[]), true);
     leader.sync_request(None, zxid(1, 1));
     assert_eq!(actions(&mut leader), []);
     leader.durable(zxid(1, 1));
@@ -1045,7 +1063,7 @@ fn a_leader_without_space_stays_and_regains_it_by_a_commit() {
     let big = Bytes::from(vec![0; QueueLimits::MAX.uncommitted / 4]);
     for counter in 1..=9 {
         assert_eq!(leader.has_space(), counter <= 4);
-        leader.propose(NOW, zxid(5, counter), big.clone(), true);
+        leader.propose(NOW, Proposals::one(zxid(5, counter), &big), true);
     }
     leader.durable(zxid(5, 6));
     feed(&mut leader, A, ack(zxid(5, 6)));
@@ -1130,7 +1148,7 @@ fn a_steady_stream_of_old_packets_does_not_renew_the_lease() {
     let (step, lease) = (Duration::from_millis(500), Duration::from_secs(10));
     let mut leader = established();
     for counter in 1..=16 {
-        leader.propose(NOW, zxid(5, counter), record((zxid(5, counter), 1)), true);
+        leader.propose(NOW, Proposals::one(zxid(5, counter), &record((zxid(5, counter), 1))), true);
     }
     leader.durable(zxid(5, 16));
     for counter in 1..=16 {
@@ -1152,7 +1170,7 @@ fn a_learners_lease_request_waits_only_for_the_leaders_lease() {
         QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data)
     };
     let mut leader = established();
-    leader.propose(NOW, zxid(5, 1), record((zxid(5, 1), 1)), true);
+    leader.propose(NOW, Proposals::one(zxid(5, 1), &record((zxid(5, 1), 1))), true);
     actions(&mut leader);
     let data = revalidated_to_bytes(SessionId::NONE, false);
     let answer = sent(A, QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));

@@ -77,7 +77,7 @@ impl Slowdown {
 impl Leader {
     /// The total size of the records that have been committed in this term.
     const fn committed_bytes(&self) -> u64 {
-        self.proposed_bytes - self.outstanding_bytes as u64
+        self.proposed_bytes - self.outstanding.record_bytes() as u64
     }
 
     fn is_joining_voter(&self, link: &Link) -> bool {
@@ -134,9 +134,10 @@ impl Leader {
     /// Returns how many of the acknowledged batches may commit now.
     pub(super) fn batches_allowed(&self) -> usize {
         let Throttle::On(slowdown) = &self.throttle else { return usize::MAX };
-        let is_backlogged = slowdown.resumes_at.since(self.now) + slowdown.time_for(self.outstanding_bytes) > DELAY_MAX
+        let is_backlogged = slowdown.resumes_at.since(self.now) + slowdown.time_for(self.outstanding.record_bytes())
+            > DELAY_MAX
             || self.outstanding.len() >= OUTSTANDING_MAX / 2
-            || self.outstanding_bytes >= self.options.settings.queues.uncommitted / 2;
+            || self.outstanding.record_bytes() >= self.options.settings.queues.uncommitted / 2;
         usize::from(slowdown.resumes_at <= self.now || is_backlogged)
     }
 

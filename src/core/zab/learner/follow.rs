@@ -1,44 +1,64 @@
 //! The broadcast phase on a learner: handles the leader's proposals, commits and pings, and forwards client requests.
 //! Apache's equivalents are `Follower.processPacket` and `Observer.processPacket`.
 
-use bytes::Bytes;
-
 use super::sync::record_of;
 use super::{AbandonReason, Learner, LearnerAction, LearnerPhase};
 use crate::ids::{ServerId, SessionId, Zxid};
+use crate::time::Instant;
 use crate::wire::acl::Identities;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{
-    ForwardedRequest, PacketType, QuorumPacket, decode_moved, decode_revalidated, revalidate_to_bytes,
+    ForwardedRequest, PacketReader, PacketType, QuorumPacket, decode_moved, decode_revalidated, revalidate_to_bytes,
     revalidate_with_password, touches_to_bytes,
 };
-use crate::zab::follows;
+use crate::zab::{Run, follows};
 
 /// The maximum number of the leader's pings that may wait for an answer. A ping waits until the caller reports the
 /// active sessions with [`Learner::touches`]. At the limit, each new ping pushes out the oldest one.
 const PINGS_MAX: usize = 4096;
 
+const RUN_TYPES: [PacketType; 3] = [PacketType::PROPOSAL, PacketType::COMMIT, PacketType::INFORM];
+
 impl Learner {
+    /// Handles the PROPOSAL, COMMIT and INFORM packets that come next in `reader`, if this learner is synchronized. That is
+    /// faster than [`Learner::packet`], and has the same effect. Returns whether there were any.
+    pub fn follow_run(&mut self, now: Instant, reader: &mut PacketReader) -> bool {
+        let count = reader.take_while(|kind, zxid, data| {
+            let is_taken = self.phase == LearnerPhase::Following && RUN_TYPES.contains(&kind);
+            if is_taken && let Err(reason) = self.follow_record(kind, zxid, data) {
+                self.abandon_with(reason);
+            }
+            is_taken
+        });
+        if count > 0 {
+            self.last_received = now;
+        }
+        count > 0
+    }
+
+    #[inline]
+    fn follow_record(&mut self, kind: PacketType, zxid: Zxid, data: Option<&[u8]>) -> Result<(), AbandonReason> {
+        match kind {
+            PacketType::PROPOSAL if !self.observer => self.accept(zxid, data),
+            PacketType::COMMIT if !self.observer => self.commit(zxid),
+            PacketType::INFORM if self.observer => self.accept(zxid, data).map(|()| self.commit_pending(zxid)),
+            _ => Ok(()),
+        }
+    }
+
     pub(super) fn follow_packet(&mut self, packet: QuorumPacket) -> Result<(), AbandonReason> {
         let QuorumPacket { kind, zxid, data, .. } = packet;
         match kind {
-            PacketType::PROPOSAL if !self.observer => {
-                let record = record_of(zxid, data)?;
-                self.check_follows(zxid)?;
-                self.append(zxid, record);
-                Ok(())
-            }
-            PacketType::COMMIT if !self.observer => self.commit(zxid),
+            _ if RUN_TYPES.contains(&kind) => self.follow_record(kind, zxid, data.as_deref()),
             PacketType::COMMITANDACTIVATE if !self.observer => {
                 self.note_activation(zxid, data.as_ref())?;
                 self.commit(zxid)
             }
-            PacketType::INFORM if self.observer => self.inform(zxid, data),
             PacketType::INFORMANDACTIVATE if self.observer => {
                 self.note_activation(zxid, data.as_ref())?;
-                self.inform(zxid, data.map(|data| data.slice(8..)))
+                self.follow_record(PacketType::INFORM, zxid, data.as_ref().map(|data| &data[8..]))
             }
             PacketType::PING => {
                 let moved = decode_moved(data.as_deref().unwrap_or_default())
@@ -107,20 +127,20 @@ impl Learner {
         }
     }
 
-    pub(super) fn append(&mut self, zxid: Zxid, record: Bytes) {
+    pub(super) fn append(&mut self, zxid: Zxid, record: &[u8]) {
         self.appended = zxid;
         self.pending.push_back(zxid);
         if !self.observer {
             self.unacknowledged.push_back(zxid);
         }
-        self.note_configuration(zxid, &record);
-        self.act(LearnerAction::Append(zxid, record));
+        self.note_configuration(zxid, record);
+        self.received.push(zxid, record);
     }
 
     pub(super) fn commit_pending(&mut self, zxid: Zxid) {
         let next = self.pending.pop_front();
         assert!(next == Some(zxid), "{zxid} is committed while the next is {next:?}");
-        self.act(LearnerAction::Commit(zxid));
+        self.committed = Some(zxid);
         self.activate_committed(zxid);
     }
 
@@ -138,19 +158,22 @@ impl Learner {
         }
     }
 
-    fn inform(&mut self, zxid: Zxid, data: Option<Bytes>) -> Result<(), AbandonReason> {
+    fn accept(&mut self, zxid: Zxid, data: Option<&[u8]>) -> Result<(), AbandonReason> {
         let record = record_of(zxid, data)?;
         self.check_follows(zxid)?;
         self.append(zxid, record);
-        self.commit_pending(zxid);
         Ok(())
     }
 
     /// Sends one ACK per durable proposal, because Apache's leader counts ACKs per proposal.
     pub(super) fn acknowledge(&mut self) {
-        while self.unacknowledged.front().is_some_and(|zxid| *zxid <= self.durable) {
-            let zxid = self.unacknowledged.pop_front().expect("the queue is not empty");
-            self.send(QuorumPacket::new(PacketType::ACK, zxid));
+        let durable = self.durable;
+        while let Some(first) = self.unacknowledged.pop_front_if(|zxid| *zxid <= durable) {
+            let mut last = first;
+            while let Some(next) = self.unacknowledged.pop_front_if(|zxid| *zxid <= durable && zxid.0 == last.0 + 1) {
+                last = next;
+            }
+            self.act(LearnerAction::SendRun(Run::Bare { kind: PacketType::ACK, first, last }));
         }
     }
 

@@ -16,7 +16,8 @@
 //! An Apache leader does not accept keepalive pings, and closes the link after `initLimit`.
 //!
 //! A record goes first to the log ([`LearnerAction::Append`]) and is applied when it is committed
-//! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions.
+//! ([`LearnerAction::Commit`]). The caller keeps the record's bytes between these two actions. The learner joins the
+//! records and the commits that arrive between two other actions, and reports all of those records first.
 
 mod follow;
 mod handshake;
@@ -30,7 +31,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use self::lease::Lease;
-use super::{INSTALLING, Options, next_action};
+use super::{INSTALLING, Options, ProposalWriter, Proposals, Run, next_action};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
@@ -57,11 +58,13 @@ pub enum LearnerAction {
     },
     /// Send a packet to the leader.
     Send(QuorumPacket),
-    /// Append the record to the log, and call [`Learner::durable`] once it is durable. Keep the record until a `Commit`
+    /// Like [`Self::Send`], for many packets.
+    SendRun(Run),
+    /// Append the records to the log, and call [`Learner::durable`] once they are durable. Keep each until a `Commit`
     /// covers it.
-    Append(Zxid, Bytes),
-    /// Apply all unapplied records up to this zxid, in order. In normal operation, the action covers one record. At the
-    /// start of synchronization, it covers all logged records that the tree does not contain yet.
+    Append(Proposals),
+    /// Apply all unapplied records up to this zxid, in order. At the start of synchronization, the action covers all logged
+    /// records that the tree does not contain yet.
     Commit(Zxid),
     /// Durably remove all log records after `to`. Also drop the appended records that are still waiting for a `Commit`.
     /// If the tree has applied a transaction after `to`, rebuild the tree from disk. Then call [`Learner::truncated`].
@@ -257,6 +260,9 @@ pub struct Learner {
     /// The number of clients' `sync` requests that the leader has not answered yet.
     syncs: usize,
     lease: Lease,
+    /// The records and the newest commit that follow `actions`.
+    received: ProposalWriter,
+    committed: Option<Zxid>,
     actions: VecDeque<LearnerAction>,
 }
 
@@ -309,6 +315,8 @@ impl Learner {
             pings: VecDeque::new(),
             syncs: 0,
             lease: Lease::default(),
+            received: ProposalWriter::default(),
+            committed: None,
             actions: VecDeque::new(),
         }
     }
@@ -480,6 +488,7 @@ impl Learner {
 
     /// Returns the next action.
     pub fn poll(&mut self) -> Option<LearnerAction> {
+        self.end_run();
         next_action(&mut self.actions)
     }
 
@@ -543,11 +552,22 @@ impl Learner {
     }
 
     fn act(&mut self, action: LearnerAction) {
+        self.end_run();
         self.actions.push_back(action);
     }
 
+    #[inline]
+    fn end_run(&mut self) {
+        if !self.received.is_empty() {
+            self.actions.extend(self.received.take().map(LearnerAction::Append));
+        }
+        if let Some(through) = self.committed.take() {
+            self.actions.push_back(LearnerAction::Commit(through));
+        }
+    }
+
     fn send(&mut self, packet: QuorumPacket) {
-        self.actions.push_back(LearnerAction::Send(packet));
+        self.act(LearnerAction::Send(packet));
     }
 
     fn add_waiting_bytes(&mut self, bytes: usize) -> Result<(), AbandonReason> {

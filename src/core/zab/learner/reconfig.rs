@@ -25,7 +25,7 @@ impl Learner {
 
     /// If the record is a reconfiguration, asks the learner's caller to save the proposed configuration. Call this
     /// function before appending the record to the log, so that the configuration is saved before the record.
-    pub(super) fn note_configuration(&mut self, zxid: Zxid, record: &Bytes) {
+    pub(super) fn note_configuration(&mut self, zxid: Zxid, record: &[u8]) {
         if let Some(text) = configuration_of(record) {
             self.proposed_configurations.push_back((zxid, text.clone()));
             self.act(LearnerAction::ConfigurationSeen { text, is_awaited: false });
@@ -46,13 +46,13 @@ impl Learner {
 }
 
 /// The text of the configuration that a record proposes, if it is a reconfiguration.
-pub(super) fn configuration_of(record: &Bytes) -> Option<Bytes> {
+pub(super) fn configuration_of(record: &[u8]) -> Option<Bytes> {
     let header = TxnHeader::decode(&mut Reader::new(record)).ok()?;
     if header.op != OpCode::RECONFIG {
         return None;
     }
     match TxnRecord::decode(record).ok()?.txn {
-        Txn::SetData { data: Some(data), .. } => Some(record.slice_ref(data)),
+        Txn::SetData { data: Some(data), .. } => Some(Bytes::copy_from_slice(data)),
         _ => None,
     }
 }

@@ -280,14 +280,14 @@ impl Learner {
             self.committed_count -= 1;
             self.waiting_bytes -= record.len();
             if is_behind_new_leader {
-                self.append(zxid, record);
+                self.append(zxid, &record);
                 self.commit_pending(zxid);
                 continue;
             }
             self.appended = zxid;
             self.note_configuration(zxid, &record);
-            self.act(LearnerAction::Append(zxid, record));
-            self.act(LearnerAction::Commit(zxid));
+            self.received.push(zxid, &record);
+            self.committed = Some(zxid);
             self.activate_committed(zxid);
         }
     }
@@ -331,7 +331,7 @@ impl Learner {
         self.committed_count = 0;
         for (index, (zxid, record)) in std::mem::take(&mut self.unlogged).into_iter().enumerate() {
             self.waiting_bytes -= record.len();
-            self.append(zxid, record);
+            self.append(zxid, &record);
             if index < committed {
                 self.commit_pending(zxid);
             }
@@ -349,8 +349,8 @@ fn version_of(text: &[u8]) -> Option<i64> {
 
 /// Validates a proposal's record, whose zxid must equal the packet's. The record is fully decoded before it is logged,
 /// because an invalid record in the log would prevent this server from restarting.
-pub(super) fn record_of(zxid: Zxid, data: Option<Bytes>) -> Result<Bytes, AbandonReason> {
-    let record = data.as_deref().map(|data| TxnRecord::decode(data).map(|record| record.header.zxid));
+pub(super) fn record_of<D: AsRef<[u8]>>(zxid: Zxid, data: Option<D>) -> Result<D, AbandonReason> {
+    let record = data.as_ref().map(|data| TxnRecord::decode(data.as_ref()).map(|record| record.header.zxid));
     match (data, record) {
         (Some(data), Some(Ok(own))) if own == zxid => Ok(data),
         (_, Some(Ok(own))) => Err(AbandonReason::protocol(format!("proposal {zxid} contains transaction {own}"))),

@@ -9,7 +9,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{LeaderInfo, StateSummary, revalidate_to_bytes, revalidated_to_bytes};
 use crate::wire::trust::Trust;
 use crate::zab::Settings;
-use crate::zab::tests::record;
+use crate::zab::tests::{packets_of, record};
 
 const NOW: Instant = Instant(1_000_000);
 const EPOCH: Epoch = Epoch(5);
@@ -66,13 +66,21 @@ fn long_record(zxid: Zxid, len: usize) -> Bytes {
     data.into()
 }
 
+/// The learner's actions, with one for each packet and for each appended record.
 fn actions(learner: &mut Learner) -> Vec<LearnerAction> {
     learner.check_invariants();
-    std::iter::from_fn(|| learner.poll()).collect()
+    let singly = |action| match action {
+        LearnerAction::SendRun(run) => packets_of(&run).into_iter().map(LearnerAction::Send).collect(),
+        LearnerAction::Append(run) => {
+            run.records().map(|(zxid, record)| LearnerAction::Append(Proposals::one(zxid, record))).collect()
+        }
+        action => vec![action],
+    };
+    std::iter::from_fn(|| learner.poll()).flat_map(singly).collect()
 }
 
 fn append(zxid: Zxid) -> LearnerAction {
-    LearnerAction::Append(zxid, record((zxid, 1)))
+    LearnerAction::Append(Proposals::one(zxid, &record((zxid, 1))))
 }
 
 const fn ack(zxid: Zxid) -> LearnerAction {

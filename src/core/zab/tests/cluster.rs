@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::records::{Txn, record, through_wire, txn};
+use super::records::{Txn, packets_of, record, through_wire, txn};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Lineage;
 use crate::quorum::Membership;
@@ -27,7 +27,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::{
     History, HistoryOptions, Leader, LeaderAction, LeaderPhase, Learner, LearnerAction, LearnerPhase, LinkId, Options,
-    Settings, follows,
+    Proposals, Settings, follows,
 };
 
 /// Deliberately injected bugs, to verify that the checkers find them.
@@ -520,7 +520,7 @@ impl Cluster {
             return;
         }
         let txn = (leader.last_proposed().next(), number);
-        leader.propose(now, txn.0, record(txn), true);
+        leader.propose(now, Proposals::one(txn.0, &record(txn)), true);
         node.log.push(txn);
         self.queue_for_disk(id, DiskOp::Append(txn));
     }
@@ -787,6 +787,11 @@ impl Cluster {
                     wire.to_learner.push_back(Message::Packet(packet));
                 }
             }
+            LeaderAction::SendRun { link, run } => {
+                packets_of(&run)
+                    .into_iter()
+                    .for_each(|packet| self.leader_action(id, LeaderAction::Send { link, packet }));
+            }
             LeaderAction::SendSnapshot { link, zxid } => {
                 let node = &self.nodes[&id];
                 let Role::Leading(_, history) = &node.role else { unreachable!() };
@@ -832,7 +837,7 @@ impl Cluster {
                 let node = self.node(id);
                 let Role::Leading(_, history) = &mut node.role else { unreachable!() };
                 while let Some(txn) = node.log.get(node.applied).filter(|txn| txn.0 <= through) {
-                    history.push(txn.0, &record(*txn));
+                    history.push(Proposals::one(txn.0, &record(*txn)));
                     node.applied += 1;
                 }
                 assert_eq!(history.last_processed(), through, "commits are in order");
@@ -873,12 +878,15 @@ impl Cluster {
                     wire.to_leader.push_back(Message::Packet(packet));
                 }
             }
-            LearnerAction::Append(zxid, bytes) => {
-                let txn = txn(&bytes);
-                assert_eq!(txn.0, zxid);
-                node.log.push(txn);
-                self.queue_for_disk(id, DiskOp::Append(txn));
+            LearnerAction::SendRun(run) => {
+                packets_of(&run).into_iter().for_each(|packet| self.learner_action(id, LearnerAction::Send(packet)));
             }
+            LearnerAction::Append(proposals) => proposals.records().for_each(|(zxid, bytes)| {
+                let txn = txn(bytes);
+                assert_eq!(txn.0, zxid);
+                self.node(id).log.push(txn);
+                self.queue_for_disk(id, DiskOp::Append(txn));
+            }),
             LearnerAction::Commit(zxid) => {
                 while node.log.get(node.applied).is_some_and(|txn| txn.0 <= zxid) {
                     node.applied += 1;

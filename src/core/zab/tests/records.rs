@@ -10,6 +10,7 @@ use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
 use crate::wire::txn::{self, TxnHeader, TxnRecord};
+use crate::zab::Run;
 
 /// A transaction: its zxid, and a number that distinguishes transactions with the same zxid.
 pub(in crate::zab) type Txn = (Zxid, i64);
@@ -24,7 +25,7 @@ pub(in crate::zab) fn record((zxid, number): Txn) -> Bytes {
 }
 
 /// Decodes the transaction from a record.
-pub(super) fn txn(record: &Bytes) -> Txn {
+pub(super) fn txn(record: &[u8]) -> Txn {
     let header = TxnHeader::decode(&mut Reader::new(record)).expect("a valid test record");
     (header.zxid, header.time.0)
 }
@@ -39,4 +40,14 @@ pub(super) fn through_wire(packet: &QuorumPacket) -> QuorumPacket {
     assert_eq!(reader.next_packet(), Ok(None));
     reader.push(end);
     reader.next_packet().expect("a valid test packet").expect("the packet is complete")
+}
+
+/// The packets that a peer reads from a run.
+pub(in crate::zab) fn packets_of(run: &Run) -> Vec<QuorumPacket> {
+    let (mut bytes, mut reader) = (Vec::new(), PacketReader::new(usize::MAX));
+    run.encode(&mut bytes);
+    reader.push(&bytes);
+    let packets: Vec<_> = std::iter::from_fn(|| reader.next_packet().expect("a valid packet")).collect();
+    assert_eq!((run.encoded_len(), run.extent()), (bytes.len(), (packets.len(), packets[packets.len() - 1].zxid)));
+    packets
 }

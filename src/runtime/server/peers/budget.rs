@@ -1,7 +1,7 @@
 //! Limits the total size of the send queues of non-voting learners. Observers have one limit. Non-members, which
 //! are not listed in any configuration, have another.
 //!
-//! Each connection queues its own copy of every proposal or commit. If many learners stop reading, these copies use a
+//! Each connection queues its own copy of every commit, and of all but the long runs of proposals. If many learners stop reading, these copies use a
 //! lot of memory, even with a limit per connection. That is why each of the two groups has a shared budget. Unknown
 //! servers cannot use the observers' budget, and neither group affects the limits of voters.
 //!

@@ -20,6 +20,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::HostPort;
 use zoo_core::replica::Event;
@@ -157,7 +158,7 @@ impl LeaderConnection {
     }
 
     /// Queues bytes for the next flush.
-    pub(super) fn send(&self, id: DialId, bytes: Vec<u8>) {
+    pub(super) fn send(&self, id: DialId, bytes: Bytes) {
         let mut dial = self.dial.borrow_mut();
         let Some(Dial { connection: Some((_, outbox)), unanswered, .. }) = dial.as_mut().filter(|dial| dial.id == id)
         else {
@@ -223,7 +224,7 @@ impl LeaderConnection {
             None => self.events.push(Event::LeaderConnected(dial.id)),
             Some((_, closed)) => {
                 closed.abandon();
-                match outbox.push(dial.unanswered.clone().unwrap_or_default()) {
+                match outbox.push(dial.unanswered.clone().unwrap_or_default().into()) {
                     Ok(()) => outbox.flush(),
                     Err(Overflow) => outbox.abandon(),
                 }

@@ -12,6 +12,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use futures_lite::future::or;
 use zoo_core::replica::event::LinkId;
 use zoo_core::replica::{Event, LearnerRank};
@@ -166,7 +167,7 @@ impl Links {
     }
 
     /// Queues bytes for the next flush.
-    pub(super) fn send(&self, id: LinkId, bytes: Vec<u8>) {
+    pub(super) fn send(&self, id: LinkId, bytes: Bytes) {
         let links = self.links.borrow();
         // If the link is already closed, drop the bytes silently. The replica has been notified of the close, or soon
         // will be.

@@ -49,6 +49,7 @@ use crate::monitor::meters::SendQueue;
 pub(super) use events::Signal;
 pub use view::PeerView;
 
+use bytes::Bytes;
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::{DialId, LinkId};
@@ -154,7 +155,7 @@ impl Peers {
     }
 
     /// Queues `bytes` for sending on a learner's link. Implements [`Action::ToLink`](zoo_core::replica::Action::ToLink).
-    pub(super) fn to_link(&self, link: LinkId, bytes: Vec<u8>) {
+    pub(super) fn to_link(&self, link: LinkId, bytes: Bytes) {
         self.links.send(link, bytes);
     }
 
@@ -211,7 +212,7 @@ impl Peers {
     }
 
     /// Sends `bytes` to the leader, to carry out [`Action::ToLeader`](zoo_core::replica::Action::ToLeader).
-    pub(super) fn to_leader(&self, dial: DialId, bytes: Vec<u8>) {
+    pub(super) fn to_leader(&self, dial: DialId, bytes: Bytes) {
         self.leader.send(dial, bytes);
     }
 

@@ -11,6 +11,7 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use zoo_core::time::Instant;
 
 use super::channel::Channel;
@@ -37,7 +38,7 @@ const LINGER: Duration = Duration::from_secs(5);
 const START_PAUSE: Duration = Duration::from_millis(50);
 
 enum Item {
-    Bytes(Vec<u8>),
+    Bytes(Bytes),
     Stream(Start),
     /// A callback that runs after all earlier items have been sent.
     Call(Box<dyn FnOnce()>),
@@ -86,7 +87,7 @@ impl Outbox {
     }
 
     /// Queues bytes for the next [`Outbox::flush`].
-    pub(super) fn push(&self, bytes: Vec<u8>) -> Result<(), Overflow> {
+    pub(super) fn push(&self, bytes: Bytes) -> Result<(), Overflow> {
         if bytes.is_empty() || self.is_ending.get() {
             return Ok(());
         }
@@ -169,7 +170,7 @@ impl Outbox {
             };
             self.queue_bytes.set(self.queue_bytes.get() - written);
             if written < bytes.len() {
-                self.queue.borrow_mut().push_front(Item::Bytes(bytes[written..].to_vec()));
+                self.queue.borrow_mut().push_front(Item::Bytes(bytes.slice(written..)));
                 break;
             }
         }
@@ -182,16 +183,20 @@ impl Outbox {
 
     /// Removes the packets at the head of the queue and joins them into one buffer. Returns `None` if the queue does
     /// not start with a packet. The removed bytes still count in `queue_bytes`.
-    fn next_bytes(&self) -> Option<Vec<u8>> {
+    fn next_bytes(&self) -> Option<Bytes> {
         let mut queue = self.queue.borrow_mut();
-        let Some(Item::Bytes(bytes)) = queue.front_mut() else { return None };
-        let mut bytes = std::mem::take(bytes);
-        queue.pop_front();
-        while let Some(Item::Bytes(more)) = queue.front()
-            && bytes.len().max(more.len()) <= JOIN_BYTES_MAX
+        let mut pop_if = |is_wanted: &dyn Fn(usize) -> bool| match queue
+            .pop_front_if(|item| matches!(item, Item::Bytes(bytes) if is_wanted(bytes.len())))
         {
-            bytes.extend_from_slice(more);
-            queue.pop_front();
+            Some(Item::Bytes(bytes)) => Some(bytes),
+            _ => None,
+        };
+        let mut bytes = pop_if(&|_| true)?;
+        while let Some(more) = pop_if(&|len| bytes.len().max(len) <= JOIN_BYTES_MAX) {
+            // Only shared bytes are copied here.
+            let mut joined = Vec::from(bytes);
+            joined.extend_from_slice(&more);
+            bytes = joined.into();
         }
         Some(bytes)
     }

@@ -557,12 +557,12 @@ fn learners_connect_exchange_data_and_disconnect() {
             // Send packets, then a snapshot, then more packets, and then close the link. The learner must see all of
             // this in the same order.
             let (state, start) = stream();
-            server.peers.to_link(link, b"before ".to_vec());
-            server.peers.to_link(link, b"it ".to_vec());
+            server.peers.to_link(link, b"before ".to_vec().into());
+            server.peers.to_link(link, b"it ".to_vec().into());
             server.peers.links.send_stream(link, start);
-            server.peers.to_link(link, b" behind".to_vec());
+            server.peers.to_link(link, b" behind".to_vec().into());
             server.peers.flush();
-            server.peers.to_link(link, b" it".to_vec());
+            server.peers.to_link(link, b" it".to_vec().into());
             server.peers.flush();
             server.peers.close_link(link);
             spawn_local(async move {
@@ -609,9 +609,9 @@ fn a_log_stream_is_sent_in_order_with_packets_and_its_failure_closes_the_link() 
             let learner = connect(port).await;
             let link = server.opened().await;
             let (log, start) = stream();
-            server.peers.to_link(link, b"before ".to_vec());
+            server.peers.to_link(link, b"before ".to_vec().into());
             server.peers.links.send_stream(link, start);
-            server.peers.to_link(link, b" behind".to_vec());
+            server.peers.to_link(link, b" behind".to_vec().into());
             server.peers.report_when_sent(link);
             server.peers.flush();
             assert!(log.send(Piece::Bytes(b"the log".to_vec())).await.is_ok());
@@ -646,7 +646,7 @@ fn a_learner_that_does_not_read_is_disconnected() {
         let link = server.opened().await;
         let mut sent = 0;
         let closed = loop {
-            server.peers.to_link(link, vec![0; 100_000]);
+            server.peers.to_link(link, vec![0; 100_000].into());
             server.peers.flush();
             sent += 1;
             executor::yield_now().await;
@@ -675,7 +675,7 @@ fn non_voting_learners_share_a_send_queue_budget() {
         }
         // Each size exceeds the kernel's socket buffers, so data stays in the send queues.
         for (link, bytes) in links.iter().zip([40 << 20, 50 << 20, 60 << 20]) {
-            server.peers.to_link(*link, vec![0; bytes]);
+            server.peers.to_link(*link, vec![0; bytes].into());
         }
         server.peers.flush();
         let max = 60 << 20;
@@ -707,8 +707,8 @@ fn a_leader_is_dialled_until_it_opens_its_port() {
         let accepted = timeout(LIMIT, leader.accept()).await.expect("in time").expect("a connection");
         let stream = Stream::adopt(accepted);
         assert!(matches!(server.next().await, Event::LeaderConnected(DialId(1))));
-        server.peers.to_leader(DialId(1), b"follower".to_vec());
-        server.peers.to_leader(DialId(7), b"of another dial".to_vec());
+        server.peers.to_leader(DialId(1), b"follower".to_vec().into());
+        server.peers.to_leader(DialId(7), b"of another dial".to_vec().into());
         server.peers.flush();
         let mut received = Vec::new();
         stream.read(&mut received).await.expect("heard");
@@ -778,7 +778,7 @@ fn a_leader_behind_a_proxy_is_dialled_again_until_it_answers_but_not_for_ever() 
         for (dial, is_answered) in [(DialId(1), true), (DialId(2), false)] {
             server.peers.dial(dial, ServerId(2));
             assert!(matches!(server.next().await, Event::LeaderConnected(of) if of == dial));
-            server.peers.to_leader(dial, b"follower".to_vec());
+            server.peers.to_leader(dial, b"follower".to_vec().into());
             server.peers.flush();
             for attempt in 1..=5 {
                 let accepted = timeout(LIMIT, proxy.accept()).await.expect("in time").expect("a connection");

@@ -7,8 +7,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::backlog::Backlog;
 use super::detector::Detector;
 use super::digests::Digests;
@@ -40,7 +38,7 @@ use crate::wire::op::OpCode;
 use crate::wire::quorum::PacketType;
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
-use crate::zab::{self, Learner, LearnerAction, LearnerPhase};
+use crate::zab::{self, Learner, LearnerAction, LearnerPhase, ProposalQueue, Proposals};
 
 /// While its backlog is large, the learner pauses this long after each 256 KiB that it reads from the leader. It still
 /// reads a few megabytes per second, so it sees pings and notices a closed connection.
@@ -75,7 +73,7 @@ pub(crate) struct Following {
     detector: Detector,
     backlog: Backlog,
     /// Uncommitted proposals, not yet applied.
-    pending: VecDeque<(Zxid, Bytes)>,
+    pending: ProposalQueue,
     /// The zxid of the tree when the log last asked for a snapshot.
     offered: Option<Zxid>,
     forwarding: Forwarding,
@@ -120,7 +118,7 @@ impl Following {
             uplink: Uplink::connect(cx.common, dial, (leader, masters), pause, cx.options.packet_bytes_max()),
             detector: Detector::new(now),
             backlog: Backlog::new(cx.options.zab().queues.waiting),
-            pending: VecDeque::new(),
+            pending: ProposalQueue::default(),
             offered: None,
             forwarding: Forwarding::default(),
             reconfiguration: Reconfiguration::default(),
@@ -256,7 +254,7 @@ impl Following {
     }
 
     /// Stops following the leader. The log message reports the reason (`why`) and what the server does next (`next`).
-    pub(crate) fn stop(self, cx: &mut Context<'_>, why: &str, next: &str) {
+    pub(crate) fn stop(mut self, cx: &mut Context<'_>, why: &str, next: &str) {
         let (followed_ms, leader) = (cx.now().since(self.since).as_millis() as u64, self.zab.leader().0);
         if cx.carryover.designated().is_some() {
             tracing::info!(target: "ensemble", why, leader, followed_ms, "stopped following the leader, {next}");
@@ -275,9 +273,9 @@ impl Following {
         // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
         // because a quorum can commit without this server.
         self.backlog.append_all(cx.common);
-        let log_end = cx.common.log_end();
-        let logged: Vec<_> = self.pending.into_iter().filter(|(zxid, _)| *zxid <= log_end).collect();
-        logged.iter().for_each(|(zxid, record)| add_to_history(cx, *zxid, record));
+        self.pending.truncate(cx.common.log_end());
+        self.pending.iter().for_each(|proposals| cx.add_to_history(proposals.clone()));
+        let logged: Vec<_> = self.pending.iter().flat_map(Proposals::shared_records).collect();
         if keeps_connections {
             *cx.kept = Some(Kept::begin(cx.common, self.zab.epoch(), logged, self.forwarding));
             return;
@@ -480,11 +478,12 @@ impl Following {
         match action {
             LearnerAction::SaveEpochs { accepted, current } => self.save_epochs(cx, accepted, current),
             LearnerAction::Send(packet) => self.uplink.send(&packet),
-            LearnerAction::Append(zxid, record) => {
-                self.backlog.push(zxid, &record);
-                self.measure_proposed(cx.common, zxid, &record);
-                self.received_bytes += record.len() as u64;
-                self.pending.push_back((zxid, record));
+            LearnerAction::SendRun(run) => self.uplink.send_run(&run),
+            LearnerAction::Append(proposals) => {
+                proposals.records().for_each(|(zxid, record)| self.backlog.push(zxid, record));
+                self.measure_proposed(cx.common, &proposals);
+                self.received_bytes += proposals.record_bytes() as u64;
+                self.pending.push(proposals);
                 if self.outgrows_volume(cx.common) {
                     return Err(self.request_snapshot(cx, "the volume has too little room for the missed writes"));
                 }
@@ -581,19 +580,17 @@ impl Following {
         }
     }
 
-    /// Records the latency of a proposal that has just arrived. Does nothing on an observer, which receives only
+    /// Records the latency of proposals that have just arrived. Does nothing on an observer, which receives only
     /// committed transactions.
-    fn measure_proposed(&mut self, common: &mut Common, zxid: Zxid, record: &[u8]) {
+    fn measure_proposed(&mut self, common: &mut Common, proposals: &Proposals) {
         if self.serving_state() != ServingState::Following {
             return;
         }
-        let Ok(TxnHeader { time: created_at, .. }) = TxnHeader::decode(&mut Reader::new(record)) else { return };
         let now = common.now().wall;
-        common.count(Counter::ProposalsReceived, 1);
-        common.meter_mut().record_remote(Latency::Proposed, now, created_at, 1);
-        match self.unacknowledged.back_mut() {
-            Some((last, time, count)) if *time == created_at => (*last, *count) = (zxid, *count + 1),
-            _ => self.unacknowledged.push_back((zxid, created_at, 1)),
+        common.count(Counter::ProposalsReceived, proposals.count() as u64);
+        for (last, created_at, count) in by_creation_time(proposals) {
+            common.meter_mut().record_remote(Latency::Proposed, now, created_at, count);
+            self.unacknowledged.push_back((last, created_at, count));
         }
     }
 
@@ -629,24 +626,41 @@ impl Following {
     /// Applies the pending proposals, up to and including the one with zxid `through`.
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         cx.apply_log();
-        while let Some((zxid, record)) = self.pending.pop_front_if(|(zxid, _)| *zxid <= through) {
-            if (zxid.counter() as usize).is_multiple_of(AHEAD_MAX) {
-                cx.common.pipeline().view().prefetch_records(self.pending.iter().map(|(_, record)| &record[..]));
-            }
-            let applied = match self.phase {
-                Phase::Synchronizing { .. } => {
-                    self.release_if_due(cx, record.len());
-                    catch_up(cx, &record)
+        while let Some(oldest) = self.pending.front().filter(|oldest| oldest.first() <= through).cloned() {
+            // After a failure, the records that were not tried must still be pending.
+            let (mut records, mut tried) = (oldest.records().take_while(|(zxid, _)| *zxid <= through), (0, through));
+            let mut result = Ok(());
+            while let (Ok(()), ahead, Some((zxid, record))) = (&result, records.clone(), records.next()) {
+                if tried.0 % AHEAD_MAX == 0 {
+                    cx.common.pipeline().view().prefetch_records(ahead.map(|(_, record)| record));
                 }
-                Phase::Serving { .. } => self.apply_and_answer(cx.common, &record),
-            };
-            let mismatch = applied.map_err(|error| {
-                StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}"))
-            })?;
-            add_to_history(cx, zxid, &record);
-            self.digests.check(&self.zab, cx, mismatch)?;
+                tried = (tried.0 + 1, zxid);
+                result = self.apply(cx, zxid, record);
+            }
+            let applied = self.pending.pop_through(tried.1).expect("the first record was tried");
+            if self.is_serving() {
+                let now = cx.common.now().wall;
+                by_creation_time(&applied)
+                    .for_each(|(_, time, count)| cx.common.meter_mut().count_followed(now, time, count));
+            }
+            cx.add_to_history(applied);
+            result?;
         }
         Ok(())
+    }
+
+    fn apply(&mut self, cx: &mut Context<'_>, zxid: Zxid, record: &[u8]) -> Step {
+        let applied = match self.phase {
+            Phase::Synchronizing { .. } => {
+                self.release_if_due(cx, record.len());
+                catch_up(cx, record)
+            }
+            Phase::Serving { .. } => self.apply_and_answer(cx.common, record),
+        };
+        let mismatch = applied.map_err(|error| {
+            StepDown::because(format!("transaction {zxid} of the leader cannot be applied: {error}"))
+        })?;
+        self.digests.check(&self.zab, cx, mismatch)
     }
 
     fn release_if_due(&mut self, cx: &mut Context<'_>, record_len: usize) {
@@ -660,9 +674,7 @@ impl Following {
 
     /// Applies a record to the newest state, and queues its responses and watch events.
     fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
-        let now = common.now().wall;
         let (followed, is_answered) = self.forwarding.apply(common, record)?;
-        common.meter_mut().count_followed(now, followed.header.time);
         if is_answered && followed.header.op == OpCode::RECONFIG {
             self.reconfiguration.note_answer(followed.header.session);
         }
@@ -739,9 +751,16 @@ fn catch_up(cx: &mut Context<'_>, record: &[u8]) -> Result<Option<DigestMismatch
     }
 }
 
-fn add_to_history(cx: &mut Context<'_>, zxid: Zxid, record: &[u8]) {
-    cx.history.push(zxid, record);
-    cx.stats.count_commit();
+/// Groups consecutive records that the leader has created in the same millisecond. Returns the last zxid of each group, that
+/// time, and the number of records.
+fn by_creation_time(proposals: &Proposals) -> impl Iterator<Item = (Zxid, WallTime, u64)> {
+    let mut headers =
+        proposals.records().filter_map(|(_, record)| TxnHeader::decode(&mut Reader::new(record)).ok()).peekable();
+    std::iter::from_fn(move || {
+        let first = headers.next()?;
+        let more = std::iter::from_fn(|| headers.next_if(|header| header.time == first.time)).count();
+        Some((Zxid(first.zxid.0 + more as i64), first.time, more as u64 + 1))
+    })
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use crate::replica::member::context::StepDown;
 use crate::storage::apache::{Pushed, SnapReader};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketReader, PacketType, QuorumPacket};
-use crate::zab::Learner;
+use crate::zab::{Learner, Run};
 
 /// One attempt to follow a leader.
 pub(super) struct Uplink {
@@ -94,10 +94,13 @@ impl Uplink {
         self.reader.push(bytes);
     }
 
-    /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns the packet's type, or SNAP for a
-    /// snapshot. Returns `None` if more bytes must arrive first.
+    /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns the packet's type, SNAP for a
+    /// snapshot, or PROPOSAL for a run of records and commits. Returns `None` if more bytes must arrive first.
     pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<Option<PacketType>, StepDown> {
         let Some(snapshot) = &mut self.receiving else {
+            if zab.follow_run(now, &mut self.reader) {
+                return Ok(Some(PacketType::PROPOSAL));
+            }
             return match self.reader.next_packet() {
                 Ok(Some(packet)) => {
                     let kind = packet.kind;
@@ -137,6 +140,11 @@ impl Uplink {
     /// Buffers a packet until the next flush.
     pub(super) fn send(&mut self, packet: &QuorumPacket) {
         self.out.push(packet);
+    }
+
+    /// Like [`Self::send`], for many packets.
+    pub(super) fn send_run(&mut self, run: &Run) {
+        self.out.push_run(run);
     }
 
     pub(super) fn flush(&mut self, common: &mut Common) {

@@ -14,6 +14,7 @@ use crate::replica::message::LinkReport;
 use crate::time::Instant;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{PacketReader, QuorumPacket};
+use crate::zab::Run;
 
 /// Maximum bytes buffered before a connection identifies itself with its first packet (about 30 bytes). This bounds the
 /// memory that an unknown peer on the quorum port can hold.
@@ -138,6 +139,10 @@ impl Links {
             Greeting::Awaited => true,
             Greeting::Delivered => false,
         };
+        if !is_first && let Some((count, ack)) = entry.reader.take_acks() {
+            entry.report.received += count as u64;
+            return Some(Incoming::Packet(ack));
+        }
         let next = entry.reader.next_packet();
         entry.report.received += u64::from(matches!(next, Ok(Some(_))));
         match next {
@@ -181,6 +186,16 @@ impl Links {
             entry.out.push(packet);
             entry.report.sent += 1;
             entry.report.last_sent = entry.report.last_sent.max(packet.zxid);
+        }
+    }
+
+    /// Like [`Self::send`], for many packets.
+    pub(super) fn send_run(&mut self, link: LinkId, run: &Run) {
+        if let Some(entry) = self.links.get_mut(&link) {
+            let (count, last) = run.extent();
+            entry.out.push_run(run);
+            entry.report.sent += count as u64;
+            entry.report.last_sent = entry.report.last_sent.max(last);
         }
     }
 

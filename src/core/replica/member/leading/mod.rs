@@ -7,7 +7,6 @@ mod former_links;
 mod keys;
 mod learner_request;
 mod links;
-mod proposals;
 mod stalled;
 mod state;
 mod unanswered;

@@ -10,7 +10,6 @@ use std::time::Duration;
 use super::former_links::FormerLinks;
 use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
-use super::proposals::Proposals;
 use super::stalled::{Origin, Stalled, StalledQueues};
 use super::unanswered::Unanswered;
 use super::{duplicate_ids, keys};
@@ -30,12 +29,10 @@ use crate::storage::engine::Command;
 use crate::storage::epochs::EpochChange;
 use crate::time::Instant;
 use crate::tree::{AHEAD_MAX, Version};
-use crate::wire::jute::Reader;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
-use crate::wire::txn::TxnHeader;
-use crate::zab::{self, History, Leader, LeaderAction};
+use crate::zab::{self, History, Leader, LeaderAction, ProposalQueue, ProposalWriter};
 
 /// The size of a znode in a snapshot, without its path and data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
@@ -48,7 +45,10 @@ pub(crate) struct Leading {
     /// Since when the followers may have had disk space. If all disks are freed at once, this server may notice it last.
     replaceable_since: Instant,
     links: Links,
-    proposals: Proposals,
+    /// The records of the open batch.
+    open: ProposalWriter,
+    /// The proposals until they join the history. ZAB drops its own before it reports their commit, and when it steps down.
+    proposed: ProposalQueue,
     /// The newest committed version, used for learners' snapshots.
     committed_version: Version,
     /// Requests that wait for log space, for the quorum, or for the end of a transfer.
@@ -95,7 +95,8 @@ impl Leading {
             since: cx.now(),
             replaceable_since: cx.now(),
             links: Links::default(),
-            proposals: Proposals::default(),
+            open: ProposalWriter::default(),
+            proposed: ProposalQueue::default(),
             committed_version: cx.common.pipeline_mut().create_version(),
             stalled: StalledQueues::default(),
             waits_for_quorum: false,
@@ -160,9 +161,10 @@ impl Leading {
         if self.has_clients() {
             cx.common.submit_batch(SubmitOptions::default());
         }
-        let uncommitted = self.proposals.take_all();
+        let mut uncommitted = std::mem::take(&mut self.proposed);
+        self.open.take().for_each(|proposals| uncommitted.push(proposals));
         self.keep_connections(cx, &uncommitted);
-        uncommitted.iter().for_each(|(zxid, record)| cx.history.push(*zxid, record));
+        uncommitted.iter().for_each(|proposals| cx.history.push(proposals.clone()));
         // The start of this epoch is no record. The next leader's history may lack it, and continue the epoch before.
         cx.history.truncate(cx.history.last_record());
     }
@@ -526,6 +528,7 @@ impl Leading {
                 cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
+            LeaderAction::SendRun { link, run } => self.links.send_run(link, &run),
             LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
             LeaderAction::MeasureLog { after } => {
                 cx.disk.keep_log(cx.common, self.zab.log_needed());
@@ -577,12 +580,12 @@ impl Leading {
 
     /// Commits all records up to `through`, which a quorum has acknowledged.
     fn commit(&mut self, cx: &mut Context<'_>, through: Zxid) {
-        while let Some((zxid, record)) = self.proposals.pop_committed(through) {
-            let is_reconfig = TxnHeader::decode(&mut Reader::new(&record)).is_ok_and(|own| own.op == OpCode::RECONFIG);
-            cx.common.count(Counter::LeaderCommits, u64::from(!is_reconfig));
-            cx.common.count(Counter::Commits, 1);
-            cx.history.push(zxid, &record);
-            cx.stats.count_commit();
+        while let Some(proposals) = self.proposed.pop_through(through) {
+            let count = proposals.count() as u64;
+            let has_reconfig = cx.configurations.last_seen().is_some_and(|next| next.version == proposals.last().0);
+            cx.common.count(Counter::LeaderCommits, count - u64::from(has_reconfig));
+            cx.common.count(Counter::Commits, count);
+            cx.add_to_history(proposals);
         }
         if let Some(version) = cx.common.queue().version_through(through) {
             self.committed_version = version.clone();
@@ -812,7 +815,11 @@ impl Leading {
         }
         common.count(Counter::Proposals, common.open().records());
         common.submit_batch(submit_batch);
-        self.proposals.propose(&mut self.zab, common.now().instant);
+        let mut parts = self.open.take();
+        while let Some(proposals) = parts.next() {
+            self.proposed.push(proposals.clone());
+            self.zab.propose(common.now().instant, proposals, parts.len() == 0);
+        }
     }
 }
 
@@ -905,7 +912,7 @@ impl Primary for Leading {
     }
 
     fn on_record(&mut self, zxid: Zxid, record: &[u8]) {
-        self.proposals.push(zxid, record);
+        self.open.push(zxid, record);
     }
 
     /// Delays the response to a client's `sync` until a quorum confirms that this server is still the leader.

@@ -304,7 +304,7 @@ fn a_former_leader_of_an_empty_epoch_takes_records_of_the_epoch_before() {
     assert_eq!(member(&world.servers[&3]).history().last_processed(), Zxid::new(Epoch(2), 0));
     world.up.remove(&2);
     world.run(30_000);
-    member(&world.servers[&3]).history().clone().push(Zxid::new(Epoch(1), 4), &[]);
+    member(&world.servers[&3]).history().clone().push(crate::zab::Proposals::one(Zxid::new(Epoch(1), 4), &[]));
 }
 
 #[test]

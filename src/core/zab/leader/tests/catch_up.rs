@@ -20,7 +20,7 @@ fn commit(leader: &mut Leader, history: &mut History, counter: u32) {
     let caused = actions(leader);
     assert!(caused.contains(&LeaderAction::Commit { through: zxid }), "{caused:?}");
     assert_eq!(kinds(&caused, B), [], "no live traffic while it catches up");
-    history.push(zxid, &record((zxid, 1)));
+    history.push(Proposals::one(zxid, &record((zxid, 1))));
 }
 
 /// Returns an established leader that is sending a snapshot at zxid (4,7) to the learner on link B.
@@ -73,10 +73,11 @@ fn only_durable_records_are_read_from_the_log() {
     // yet.
     let zxids: Vec<_> = (1..=5).map(|counter| propose(&mut leader, counter)).collect();
     for zxid in &zxids {
-        history.push(*zxid, &record((*zxid, 1)));
+        history.push(Proposals::one(*zxid, &record((*zxid, 1))));
     }
-    (leader.committed, leader.outstanding_bytes) = (zxids[4], 0);
-    leader.outstanding.clear();
+    leader.committed = zxids[4];
+    leader.outstanding.truncate(Zxid::ZERO);
+    leader.batch_ends.clear();
     actions(&mut leader);
     leader.on_sent(NOW, B, &history);
     assert_eq!(actions(&mut leader), [], "no record is durable on the leader yet");

@@ -203,7 +203,7 @@ fn a_reconfiguration_needs_both_quorums_and_earlier_proposals_only_the_old_one()
     let d = LinkId(4);
     let mut history = history();
     history.epoch_started(EPOCH);
-    history.push(zxid(5, 1), &record((zxid(5, 1), 1)));
+    history.push(Proposals::one(zxid(5, 1), &record((zxid(5, 1), 1))));
     join(&mut leader, d, follower_info(5, 4), zxid(4, 7), &history);
     let caused = all_acknowledge(&mut leader, &[d], 3);
     let to_1 = Bytes::from_static(&[0, 0, 0, 0, 0, 0, 0, 1]);

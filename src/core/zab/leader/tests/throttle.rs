@@ -66,7 +66,7 @@ impl Race {
     fn write(&mut self) {
         if self.leader.outstanding() < self.window {
             let zxid = zxid(5, self.leader.last_proposed().counter() + 1);
-            self.leader.propose(self.now, zxid, filler(), true);
+            self.leader.propose(self.now, Proposals::one(zxid, &filler()), true);
             self.leader.durable(zxid);
             self.leader.packet(self.now, A, ack(zxid), &self.history);
             if self.has_joined {
@@ -81,7 +81,7 @@ impl Race {
                 LeaderAction::Commit { through } => {
                     let next = |last: Zxid| if last.epoch() == EPOCH { last.counter() + 1 } else { 1 };
                     for counter in next(self.history.last_record())..=through.counter() {
-                        self.history.push(zxid(5, counter), &filler());
+                        self.history.push(Proposals::one(zxid(5, counter), &filler()));
                     }
                 }
                 LeaderAction::SendSnapshot { .. } => self.queued += SNAPSHOT_BYTES,
@@ -96,6 +96,7 @@ impl Race {
                 LeaderAction::Send { link: B, packet } if packet.kind == PacketType::PROPOSAL => {
                     self.queued += RECORD_BYTES;
                 }
+                LeaderAction::SendRun { link: B, run: Run::Proposals(_) } => self.queued += RECORD_BYTES,
                 LeaderAction::Send { link: A, packet } if packet.kind == PacketType::PING => {
                     self.leader.packet(self.now, A, packet, &self.history);
                 }

@@ -23,7 +23,7 @@ fn a_configuration_is_seen_before_it_is_logged_and_activated_on_commit() {
     let (record, text) = reconfiguration(zxid(5, 1));
     let seen = LearnerAction::ConfigurationSeen { text: text.clone(), is_awaited: false };
     let activated = LearnerAction::ConfigurationActivated { text: text.clone(), designated: Some(ServerId(3)) };
-    let logged = LearnerAction::Append(zxid(5, 1), record.clone());
+    let logged = LearnerAction::Append(Proposals::one(zxid(5, 1), &record));
     let mut learner = following(false);
     let proposal = QuorumPacket::with_data(PacketType::PROPOSAL, zxid(5, 1), record.clone());
     assert_eq!(feed(&mut learner, [proposal.clone()]), [seen.clone(), logged.clone()]);
@@ -61,7 +61,7 @@ fn uptodate_activates_the_new_leader_configuration_before_later_ones() {
             ack(START),
             LearnerAction::ConfigurationActivated { text, designated: None },
             LearnerAction::ConfigurationSeen { text: later.clone(), is_awaited: false },
-            LearnerAction::Append(zxid(5, 1), record),
+            LearnerAction::Append(Proposals::one(zxid(5, 1), &record)),
             LearnerAction::Commit(zxid(5, 1)),
             LearnerAction::ConfigurationActivated { text: later, designated: Some(ServerId(1)) },
             LearnerAction::Serving { epoch: EPOCH },

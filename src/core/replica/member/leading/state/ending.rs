@@ -1,10 +1,8 @@
 //! When a leader passes its leadership on, and what the rest of the member does meanwhile. The steps themselves are in
 //! `zab::leader::ending`.
 
-use bytes::Bytes;
-
 use super::Leading;
-use crate::ids::{ServerId, Zxid};
+use crate::ids::ServerId;
 use crate::replica::batch::{Reply, ReplyKind};
 use crate::replica::common::clients;
 use crate::replica::member::context::{Context, Step, StepDown};
@@ -12,7 +10,7 @@ use crate::replica::member::kept::Kept;
 use crate::replica::member::leading::stalled::Stalled;
 use crate::replica::message::CloseReason;
 use crate::replica::transfer::{Transfer, TransferRefused};
-use crate::zab::{Goal, Outstanding, Parting};
+use crate::zab::{Goal, Outstanding, Parting, ProposalQueue, Proposals};
 
 impl Leading {
     pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
@@ -150,7 +148,7 @@ impl Leading {
     }
 
     /// Turns the leader into a member that has forwarded its unanswered requests, and has logged the `uncommitted` records.
-    pub(super) fn keep_connections(mut self, cx: &mut Context<'_>, uncommitted: &[(Zxid, Bytes)]) {
+    pub(super) fn keep_connections(mut self, cx: &mut Context<'_>, uncommitted: &ProposalQueue) {
         if !self.can_keep_connections(cx) {
             return;
         }
@@ -167,7 +165,8 @@ impl Leading {
             .values()
             .for_each(|(_, connection)| cx.common.disconnect(*connection, CloseReason::SessionMoved));
         self.close_queue.clients().for_each(|connection| cx.common.cut_off(connection, CloseReason::LeaderChanged));
-        let undecided = cx.history.after(cx.common.published().zxid()).chain(uncommitted).cloned().collect();
+        let uncommitted = uncommitted.iter().flat_map(Proposals::shared_records);
+        let undecided = cx.history.after(cx.common.published().zxid()).chain(uncommitted).collect();
         let kept = cx.kept.insert(Kept::begin(cx.common, self.zab.epoch(), undecided, forwarded));
         while let Some(stalled) = self.stalled.pop_if(|_| true) {
             if let Stalled::Local(bodies, request) = stalled {
