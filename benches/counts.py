@@ -40,14 +40,19 @@ BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
 INSTRUCTIONS = [
     ("getData", "getData", "counted_turns", 4000),
     ("exists", "exists", "counted_turns", 4000),
-    ("setData, alone", "setData-alone", "counted_turns", 1000),
-    ("setData, of 32", "setData-of-32", "counted_turns", 100),
+    ("setData, alone", "setData-alone", "Writes::submit", 1000),
+    ("setData, of 32", "setData-of-32", "Writes::submit", 100),
     ("watch, one-shot: event and renewal", "watch-one-shot", "counted_turns", 4000),
     ("watch, persistent: event", "watch-persistent", "counted_turns", 4000),
     ("watch, recursive: event", "watch-recursive", "counted_turns", 4000),
-    ("proposal, of 32: leader", "proposal-of-32", "lead_", 100),
-    ("proposal, of 32: both followers", "proposal-of-32", "follow_turn", 100),
-    ("proposal, alone: leader and followers", "proposal-alone", "counted_turns", 1000),
+    ("setData, of 32: standalone replica", "one-setData-of-32", "lead_turn", 100),
+    ("setData, of 32: leader", "three-setData-of-32", "lead_turn", 100),
+    ("setData, of 32: both followers", "three-setData-of-32", "follow_turn", 100),
+    ("setData, alone: leader", "three-setData-alone", "lead_turn", 300),
+    ("setData, alone: both followers", "three-setData-alone", "follow_turn", 300),
+    ("insert, of 32: standalone replica", "one-insert-of-32", "lead_turn", 30),
+    ("insert, of 32: leader", "three-insert-of-32", "lead_turn", 10),
+    ("insert, of 32: both followers", "three-insert-of-32", "follow_turn", 10),
 ]
 # Loads of the real server: name, kind, connections, requests of a burst, bursts, relative tolerance.
 LOADS = [

@@ -1,4 +1,4 @@
-//! Measures ZAB with three replicas in one process: proposals per second, and the traffic per proposal. All packets are
+//! Measures replication with three replicas in one process: writes per second, and the traffic per write. All packets are
 //! encoded and decoded, but there are no network, disks or clocks.
 //!
 //! ```sh
@@ -11,32 +11,30 @@ use std::time::Duration;
 
 use criterion::{BenchmarkId, Criterion, Throughput};
 
-use parts::zab::{Ensemble, record};
+use parts::client::Shape;
+use parts::replicas::Replicas;
+
+const MEMBERS: usize = 3;
+const ZNODES: usize = 10_000;
 
 fn main() {
-    for batch in [1, 32] {
-        let mut ensemble = Ensemble::new();
-        let iterations = 100;
-        (0..iterations).for_each(|_| ensemble.commit(batch));
-        let proposals = (iterations * batch) as f64;
-        let (packets, bytes) = (ensemble.traffic.packets as f64, ensemble.traffic.bytes as f64);
-        println!(
-            "zab: {batch} proposals at a time: {:.2} packets and {:.0} bytes a proposal, all links together \
-             (a record has {} bytes)",
-            packets / proposals,
-            bytes / proposals,
-            record().len()
-        );
-    }
     let mut criterion = Criterion::default().configure_from_args();
     let mut group = criterion.benchmark_group("zab/three replicas");
     group.warm_up_time(Duration::from_millis(300)).measurement_time(Duration::from_secs(1)).sample_size(20);
-    for batch in [1, 8, 64] {
-        let mut ensemble = Ensemble::new();
-        group.throughput(Throughput::Elements(batch as u64));
-        group.bench_with_input(BenchmarkId::new("proposals at a time", batch), &batch, |bencher, &batch| {
-            bencher.iter(|| ensemble.commit(batch));
-        });
+    for (shape, batch) in [(Shape::SetData, 1), (Shape::SetData, 8), (Shape::SetData, 64), (Shape::Insert, 8)] {
+        let mut replicas = Replicas::new(MEMBERS, ZNODES, shape);
+        (0..200).for_each(|_| replicas.commit(batch));
+        let before = replicas.link_bytes;
+        replicas.commit(batch);
+        println!("zab: {shape:?} takes {} bytes on all links", (replicas.link_bytes - before) / (MEMBERS * batch));
+        group.throughput(Throughput::Elements((MEMBERS * batch) as u64));
+        group.bench_with_input(
+            BenchmarkId::new(format!("{shape:?}, at a time per member"), batch),
+            &batch,
+            |bencher, &batch| {
+                bencher.iter(|| replicas.commit(batch));
+            },
+        );
     }
     group.finish();
     criterion.final_summary();

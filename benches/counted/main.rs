@@ -20,9 +20,10 @@ use zoo_core::watch::WatchKind;
 use zoo_core::wire::op::OpCode;
 
 use mimalloc::MiMalloc;
+use parts::client::Shape;
 use parts::reads::{Reads, Watches};
+use parts::replicas::Replicas;
 use parts::writes::Writes;
-use parts::zab::Ensemble;
 
 /// Counts calls to the binary's allocator. Growing a block counts as an allocation.
 struct Counting;
@@ -111,8 +112,11 @@ const WORKS: &[Work] = &[
     Work { name: "watch-one-shot", requests: 1, make: || watches(WatchKind::Data) },
     Work { name: "watch-persistent", requests: 1, make: || watches(WatchKind::Persistent) },
     Work { name: "watch-recursive", requests: 1, make: || watches(WatchKind::PersistentRecursive) },
-    Work { name: "proposal-alone", requests: 1, make: || proposals(1) },
-    Work { name: "proposal-of-32", requests: 32, make: || proposals(32) },
+    Work { name: "one-setData-of-32", requests: 32, make: || replicas(1, Shape::SetData, 32) },
+    Work { name: "one-insert-of-32", requests: 32, make: || replicas(1, Shape::Insert, 32) },
+    Work { name: "three-setData-alone", requests: 3, make: || replicas(3, Shape::SetData, 1) },
+    Work { name: "three-setData-of-32", requests: 96, make: || replicas(3, Shape::SetData, 32) },
+    Work { name: "three-insert-of-32", requests: 96, make: || replicas(3, Shape::Insert, 32) },
 ];
 
 /// The read workload: decodes a request, looks up the znode and encodes the response.
@@ -126,12 +130,7 @@ fn reads(op: OpCode) -> Box<dyn FnMut()> {
 /// The write workload: decodes, prepares, applies, logs, publishes and answers a batch of requests.
 fn writes(batch: usize) -> Box<dyn FnMut()> {
     let mut writes = Writes::new(ZNODES);
-    let frames: Vec<_> = (0..64).map(|_| writes.requests(batch)).collect();
-    let mut turn = 0;
-    Box::new(move || {
-        turn += 1;
-        writes.commit(&frames[turn % frames.len()]);
-    })
+    Box::new(move || writes.commit(batch))
 }
 
 /// Returns a workload that fires a watch and encodes the event for one watcher. The workload then sets the watch again
@@ -141,10 +140,10 @@ fn watches(kind: WatchKind) -> Box<dyn FnMut()> {
     Box::new(move || watches.fire_and_renew())
 }
 
-/// Replicates and commits a batch on a leader and two followers.
-fn proposals(batch: usize) -> Box<dyn FnMut()> {
-    let mut ensemble = Ensemble::new();
-    Box::new(move || ensemble.commit(batch))
+/// Commits a batch from a client of each of `count` servers.
+fn replicas(count: usize, shape: Shape, batch: usize) -> Box<dyn FnMut()> {
+    let mut replicas = Replicas::new(count, ZNODES, shape);
+    Box::new(move || replicas.commit(batch))
 }
 
 fn work(name: &str) -> &'static Work {

@@ -3,13 +3,18 @@
 //! some of the components.
 #![allow(dead_code, unreachable_pub, reason = "each bench target takes the parts that it needs")]
 
+pub mod client;
 pub mod discard;
 pub mod reads;
+pub mod replicas;
 pub mod writes;
-pub mod zab;
+
+use std::fmt::Write as _;
+use std::time::Duration;
 
 use zoo_core::ids::{SessionId, Zxid};
-use zoo_core::time::WallTime;
+use zoo_core::replica::{Now, Options};
+use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
@@ -26,7 +31,32 @@ const FAN_OUT: usize = 1000;
 
 /// The path of the n-th znode.
 pub fn path(n: usize) -> String {
-    format!("/services/app-{:04}/node-{n:010}", n / FAN_OUT)
+    let mut path = String::new();
+    put_path(&mut path, n);
+    path
+}
+
+fn put_path(out: &mut String, n: usize) {
+    write!(out, "/services/app-{:04}/node-{n:010}", n / FAN_OUT).expect("a string takes any text");
+}
+
+/// The clocks stand still.
+fn now() -> Now {
+    Now { instant: Instant::default() + Duration::from_secs(1), wall: WALL }
+}
+
+/// The options of a replica that takes no snapshots.
+const fn replica_options() -> Options {
+    Options {
+        shards: 1,
+        snapshot_txns_max: Some(u64::MAX),
+        snapshot_bytes_max: 0,
+        container_check_interval_ms: 60_000,
+        containers_per_minute_max: 10_000,
+        tick_period: Duration::from_millis(500),
+        drain_timeout: Duration::ZERO,
+        seed: 1,
+    }
 }
 
 /// Generates the transactions that create `znodes` znodes, each with [`DATA_LEN`] bytes of data. Also generates the

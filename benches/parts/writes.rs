@@ -1,39 +1,27 @@
 //! A standalone server without sockets or a disk. Measures a write from the shard's batch to the published version,
 //! including the log frame.
 
-use std::time::Duration;
-
 use zoo_core::ids::{ServerId, SessionId};
 use zoo_core::pipeline::{self, Pipeline};
-use zoo_core::random::Random;
 use zoo_core::replica::Replica;
 use zoo_core::replica::batch::ReplyKind;
-use zoo_core::replica::event::{Action, Event, Now, Options};
-use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
+use zoo_core::replica::event::{Action, Event};
+use zoo_core::replica::message::{Connect, ShardBatch, ShardItem, ToShard};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::engine::{self, LogCore, Report};
 use zoo_core::storage::recovery;
-use zoo_core::time::Instant;
-use zoo_core::wire::header::{RequestHeader, Xid};
-use zoo_core::wire::jute::{Reader, put_frame};
-use zoo_core::wire::op::OpCode;
-use zoo_core::wire::request::SetDataRequest;
 
+use super::client::{CONNECTION, Client, Shape};
 use super::discard::Discard;
-use super::{DATA_LEN, WALL, path, tree_of};
-
-const CONNECTION: ConnectionId = ConnectionId { shard: 0, slot: 0, generation: 1 };
+use super::{WALL, now, replica_options, tree_of};
 
 /// See the module documentation.
 pub struct Writes {
     replica: Replica,
     core: LogCore,
     disk: Discard,
-    session: SessionId,
-    znodes: usize,
-    random: Random,
-    xid: i32,
+    client: Client,
     answered: usize,
 }
 
@@ -42,81 +30,34 @@ impl Writes {
         let (tree, zxid) = tree_of(znodes);
         let sessions = Sessions::new(2000, first_id(ServerId(0), WALL));
         let pipeline = Pipeline::new(pipeline::Options::default(), tree, sessions, zxid);
-        let options = Options {
-            shards: 1,
-            snapshot_txns_max: Some(u64::MAX),
-            snapshot_bytes_max: 0,
-            container_check_interval_ms: 60_000,
-            containers_per_minute_max: 10_000,
-            tick_period: std::time::Duration::from_secs(86_400),
-            drain_timeout: std::time::Duration::ZERO,
-            seed: 1,
-        };
         let mut disk = Discard::default();
         let mut recovered =
             recovery::recover(&mut disk, &recovery::Options::default(), &mut |_| {}).expect("an empty folder is valid");
         recovered.log.tail.end.zxid = zxid;
         let core = LogCore::open(&mut disk, engine::Options::default(), &recovered.log, 7).expect("nothing fails here");
         let mut writes = Self {
-            replica: Replica::new(options, pipeline, now()),
+            replica: Replica::new(replica_options(), pipeline, now()),
             core,
             disk,
-            session: SessionId::NONE,
-            znodes,
-            random: Random::xorshift(9),
-            xid: 0,
+            client: Client::new(0, znodes, Shape::SetData),
             answered: 0,
         };
         writes.step();
         let connect = Connect::new_session(CONNECTION, 30_000);
         writes.submit(ShardBatch { bodies: Vec::new(), items: vec![ShardItem::Connect(connect)] });
-        assert_ne!(writes.session, SessionId::NONE, "no session was opened");
+        assert_ne!(writes.client.session, SessionId::NONE, "no session was opened");
         writes
     }
 
-    /// The frames of `count` `setData` requests for random znodes, as read from a socket.
-    pub fn requests(&mut self, count: usize) -> Vec<u8> {
-        let data = [8; DATA_LEN];
-        let mut frames = Vec::new();
-        for _ in 0..count {
-            self.xid += 1;
-            let (xid, path) = (Xid(self.xid), path(self.random.index(self.znodes)));
-            put_frame(&mut frames, |out| {
-                RequestHeader { xid, op: OpCode::SET_DATA }.encode(out);
-                SetDataRequest { path: path.as_str().into(), data: Some(&data), version: -1 }.encode(out);
-            });
-        }
-        frames
-    }
-
-    /// Processes the frames as one shard batch: decodes, prepares, applies, logs, syncs, publishes and answers them.
-    pub fn commit(&mut self, frames: &[u8]) {
-        let mut batch = ShardBatch::default();
-        let mut rest = frames;
-        while let Some((head, behind)) = rest.split_first_chunk() {
-            let (frame, behind) = behind.split_at(i32::from_be_bytes(*head) as usize);
-            let mut reader = Reader::new(frame);
-            let header = RequestHeader::decode(&mut reader).expect("a request's header");
-            let start = batch.bodies.len();
-            batch.bodies.extend_from_slice(reader.rest());
-            batch.items.push(ShardItem::Write(Write {
-                connection: CONNECTION,
-                session: self.session,
-                xid: header.xid,
-                op: header.op,
-                identities: NOBODY.with(Clone::clone),
-                body: start..batch.bodies.len(),
-                after_read: false,
-                enqueued_at: Instant::default(),
-            }));
-            rest = behind;
-        }
-        let count = batch.items.len();
+    /// Processes `count` writes as one shard batch: decodes, prepares, applies, logs, syncs, publishes and answers them.
+    pub fn commit(&mut self, count: usize) {
+        let batch = self.client.batch(count);
         self.answered = 0;
         self.submit(batch);
         assert_eq!(self.answered, count, "answers are missing");
     }
 
+    #[inline(never)]
     fn submit(&mut self, batch: ShardBatch) {
         self.replica.handle(now(), Event::Shard(batch));
         self.replica.end_turn(now());
@@ -159,7 +100,7 @@ impl Writes {
         let ToShard::Published(published) = message else { return };
         for reply in published.sub_batches.iter().flat_map(|sub_batch| &sub_batch.replies[0]) {
             match reply.kind {
-                ReplyKind::Opened { session, .. } => self.session = session,
+                ReplyKind::Opened { session, .. } => self.client.session = session,
                 ReplyKind::Answer(_) => self.answered += 1,
                 _ => panic!("a request was refused"),
             }
@@ -170,12 +111,4 @@ impl Writes {
     pub fn appends(&self) -> (u64, u64) {
         (self.disk.appends, self.disk.bytes)
     }
-}
-
-thread_local! {
-    static NOBODY: std::sync::Arc<[zoo_core::wire::acl::Id<'static>]> = Vec::new().into();
-}
-
-fn now() -> Now {
-    Now { instant: Instant::default() + Duration::from_secs(1), wall: WALL }
 }

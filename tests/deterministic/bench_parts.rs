@@ -5,9 +5,10 @@
 #[path = "../../benches/parts/mod.rs"]
 mod parts;
 
+use parts::client::Shape;
 use parts::reads::{Reads, Watches};
+use parts::replicas::Replicas;
 use parts::writes::Writes;
-use parts::zab::Ensemble;
 use zoo_core::watch::WatchKind;
 use zoo_core::wire::op::OpCode;
 
@@ -35,20 +36,19 @@ fn watches_fire() {
 fn writes_are_committed() {
     for batch in [1, 32] {
         let mut writes = Writes::new(ZNODES);
-        for _ in 0..ITERATIONS {
-            let frames = writes.requests(batch);
-            writes.commit(&frames);
-        }
+        (0..ITERATIONS).for_each(|_| writes.commit(batch));
         let (appends, _) = writes.appends();
         assert!(appends > 0, "nothing was logged");
     }
 }
 
 #[test]
-fn proposals_are_committed() {
-    for batch in [1, 32] {
-        let mut ensemble = Ensemble::new();
-        (0..ITERATIONS).for_each(|_| ensemble.commit(batch));
-        assert!(ensemble.traffic.packets >= (ITERATIONS * batch) as u64, "{:?}", ensemble.traffic);
+fn writes_are_replicated() {
+    for (servers, shape, batch) in
+        [(1, Shape::Insert, 2), (3, Shape::SetData, 1), (3, Shape::SetData, 32), (3, Shape::Insert, 2)]
+    {
+        let mut replicas = Replicas::new(servers, ZNODES, shape);
+        (0..ITERATIONS).for_each(|_| replicas.commit(batch));
+        assert_eq!(replicas.link_bytes > ITERATIONS * batch * parts::DATA_LEN, servers > 1);
     }
 }
