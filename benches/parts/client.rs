@@ -40,6 +40,8 @@ pub struct Client {
     table: String,
     /// Reused, so that the client's allocations are not counted as the server's.
     path: String,
+    xid: i32,
+    /// The number of writes of the shape so far.
     sent: usize,
 }
 
@@ -54,21 +56,34 @@ impl Client {
             identities: [Id::new("ip", "127.0.0.1")].into(),
             table: format!("/services/clickhouse-tables-4f1c7b52-9a0e-4d3b-8c66-2e5d91a7b0f3-shard-{number:02}"),
             path: String::new(),
+            xid: 0,
             sent: 0,
         }
     }
 
     /// The next `count` writes.
     pub fn batch(&mut self, count: usize) -> ShardBatch {
+        self.batch_of(count, Self::put_write)
+    }
+
+    /// A write that creates the znode at `path`.
+    pub fn creation(&mut self, path: &str) -> ShardBatch {
+        self.batch_of(1, |_, out| {
+            put_create(out, path, 0);
+            OpCode::CREATE
+        })
+    }
+
+    fn batch_of(&mut self, count: usize, put: impl Fn(&mut Self, &mut Vec<u8>) -> OpCode) -> ShardBatch {
         let mut batch = ShardBatch { bodies: Vec::with_capacity(count << 8), items: Vec::with_capacity(count) };
         for _ in 0..count {
             let start = batch.bodies.len();
-            let op = self.put_write(&mut batch.bodies);
-            self.sent += 1;
+            let op = put(self, &mut batch.bodies);
+            self.xid += 1;
             batch.items.push(ShardItem::Write(Write {
                 connection: CONNECTION,
                 session: self.session,
-                xid: Xid(self.sent as i32),
+                xid: Xid(self.xid),
                 op,
                 identities: self.identities.clone(),
                 body: start..batch.bodies.len(),
@@ -80,7 +95,9 @@ impl Client {
     }
 
     fn put_write(&mut self, out: &mut Vec<u8>) -> OpCode {
-        match (self.shape, self.sent.checked_sub(1)) {
+        self.sent += 1;
+        // The first `multi` creates the table.
+        match (self.shape, self.sent.checked_sub(2)) {
             (Shape::SetData, _) => {
                 self.path.clear();
                 put_path(&mut self.path, self.random.index(self.znodes));
@@ -117,13 +134,18 @@ impl Client {
         write!(self.path, "{}{below_table}", self.table).expect("a string takes any text");
         put_multi_header(out, op);
         if op == OpCode::CREATE {
-            let (path, data) = (self.path.as_str().into(), Some(&[8; DATA_LEN][..]));
-            CreateRequest { path, data, acl: AclList::OPEN, flags, ttl_ms: -1 }.encode(op, out);
+            put_create(out, &self.path, flags);
         } else {
             out.put_ustring(&self.path);
             out.put_i32(-1);
         }
     }
+}
+
+fn put_create(out: &mut Vec<u8>, path: &str, flags: i32) {
+    let request =
+        CreateRequest { path: path.into(), data: Some(&[8; DATA_LEN]), acl: AclList::OPEN, flags, ttl_ms: -1 };
+    request.encode(OpCode::CREATE, out);
 }
 
 /// The type of an error ends the list.

@@ -14,10 +14,12 @@ use zoo_core::replica::{EnsembleOptions, Epochs, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::engine::{Command, Report};
+use zoo_core::tree::{self, Tree};
+use zoo_core::wire::txn::Txn;
 use zoo_core::zab::{History, HistoryOptions};
 
 use super::client::{CONNECTION, Client, Shape, check_answer};
-use super::{WALL, now, replica_options, tree_of};
+use super::{WALL, creations, now, replica_options};
 
 struct Server {
     replica: Replica,
@@ -39,19 +41,19 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// Starts `count` servers with equal trees, and connects their clients.
+    /// Starts `count` servers, connects their clients, and creates the znodes.
     pub fn new(count: usize, znodes: usize, shape: Shape) -> Self {
         let text: String = (0..count).map(|id| format!("server.{id}=host{id}:1:2:participant;3\n")).collect();
         let membership = Arc::new(Membership::parse_text(&text).expect("a valid list of members"));
         let server = |id: usize| {
-            let (my_id, (tree, zxid)) = (ServerId(id as i64), tree_of(znodes));
+            let (my_id, tree, zxid) = (ServerId(id as i64), Tree::new(tree::Options::default()), Zxid::ZERO);
             let sessions = Sessions::new(2000, first_id(my_id, WALL));
             let pipeline = Pipeline::new(pipeline::Options::default(), tree, sessions, zxid);
             let (member, history) =
                 (EnsembleOptions::new(my_id, membership.clone()), History::new(HistoryOptions::default(), zxid));
             let replica = match count {
                 1 => Replica::new(replica_options(), pipeline, now()),
-                _ => Replica::join(replica_options(), member, pipeline, shared_epochs(zxid), history, now()),
+                _ => Replica::join(replica_options(), member, pipeline, Epochs::default(), history, now()),
             };
             let inbox = vec![Event::Log(Report::Space { admit_through: u64::MAX / 2, full: false })];
             Server {
@@ -73,6 +75,15 @@ impl Replicas {
         }
         replicas.settle();
         assert!(replicas.servers.iter().all(|server| server.client.session != SessionId::NONE), "a session is missing");
+        creations(znodes, |_, txn| {
+            let (Txn::Create(create), Some(leader)) = (txn, replicas.servers.last_mut()) else { return };
+            leader.inbox.push(Event::Shard(leader.client.creation(&create.path)));
+            leader.unanswered += 1;
+            if leader.unanswered == 1000 {
+                replicas.settle();
+            }
+        });
+        replicas.settle();
         replicas
     }
 
@@ -134,11 +145,6 @@ impl Replicas {
         };
         self.servers[to].inbox.push(event);
     }
-}
-
-/// The epochs of members whose history ends at `zxid`.
-fn shared_epochs(zxid: Zxid) -> Epochs {
-    Epochs { accepted: zxid.epoch(), current: zxid.epoch(), ..Epochs::default() }
 }
 
 impl Server {

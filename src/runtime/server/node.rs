@@ -261,7 +261,7 @@ fn build_replica(
         pipeline.use_session_keys(process::random_bytes());
     }
     let (tick_period, drain_timeout) = (options.shard.core.tick_period(), options.shard.core.drain_timeout);
-    let replica_options = zoo_core::replica::Options { tick_period, drain_timeout, ..options.replica.clone() };
+    let replica_options = replica::Options { tick_period, drain_timeout, ..options.replica.clone() };
     let mut replica = match member {
         None => Replica::new(replica_options, pipeline, now),
         Some(member) => {

@@ -121,8 +121,8 @@ fn replica_from(
         snapshot_bytes_max: 0,
         container_check_interval_ms: 60_000,
         containers_per_minute_max: 10_000,
-        tick_period: std::time::Duration::from_secs(86_400),
-        drain_timeout: std::time::Duration::ZERO,
+        tick_period: Duration::from_secs(86_400),
+        drain_timeout: Duration::ZERO,
         // A server that starts later gets a different seed.
         seed: 1 + now.instant.0,
     };

@@ -112,6 +112,7 @@ fn no_timer_is_overdue_while_ticks_are_ignored() {
 fn a_stop_waits_for_the_log_until_its_deadline() {
     for is_durable in [true, false] {
         let mut replica = replica();
+        replica.handle(at(0), Event::space(u64::MAX / 2, false));
         let session = open_session(&mut replica);
         write(&mut replica, at(0), session, 1, OpCode::CREATE, create("/a", b"", AclList::OPEN, 0));
         replica.handle(at(0), Event::Stop);

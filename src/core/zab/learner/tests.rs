@@ -292,7 +292,7 @@ fn zk4646_zk3911_zk3023_new_leader_is_acknowledged_after_the_history_is_durable(
     let commits = |counter| LearnerAction::Commit(zxid(4, counter));
     assert_eq!(
         feed(&mut learner, records),
-        [append(zxid(4, 8)), commits(8), append(zxid(4, 9)), commits(9)],
+        [append(zxid(4, 8)), append(zxid(4, 9)), commits(9)],
         "appended records are not durable yet"
     );
     learner.durable(zxid(4, 8));

@@ -772,6 +772,20 @@ impl Cluster {
         });
     }
 
+    fn send_log(&mut self, id: ServerId, link: LinkId, after: Zxid, through: Zxid) {
+        let node = &self.nodes[&id];
+        assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only durable records can be read");
+        let txns = node.disk.log.iter().filter(|txn| txn.0 > after && txn.0 <= through).copied();
+        if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
+            self.marks.logs += 1;
+            for txn in txns {
+                let proposal = QuorumPacket::with_data(PacketType::PROPOSAL, txn.0, record(txn));
+                wire.to_learner.push_back(Message::Packet(proposal));
+                wire.to_learner.push_back(Message::Packet(QuorumPacket::new(PacketType::COMMIT, txn.0)));
+            }
+        }
+    }
+
     fn leader_action(&mut self, id: ServerId, action: LeaderAction) {
         match action {
             LeaderAction::SaveEpochs { accepted, current } => {
@@ -803,19 +817,7 @@ impl Cluster {
                     wire.to_learner.push_back(Message::Snapshot(end.to_vec(), true));
                 }
             }
-            LeaderAction::SendLog { link, after, through } => {
-                let node = &self.nodes[&id];
-                assert!(node.disk.log.iter().any(|txn| txn.0 == through), "only durable records can be read");
-                let txns = node.disk.log.iter().filter(|txn| txn.0 > after && txn.0 <= through).copied();
-                if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {
-                    self.marks.logs += 1;
-                    for txn in txns {
-                        let proposal = QuorumPacket::with_data(PacketType::PROPOSAL, txn.0, record(txn));
-                        wire.to_learner.push_back(Message::Packet(proposal));
-                        wire.to_learner.push_back(Message::Packet(QuorumPacket::new(PacketType::COMMIT, txn.0)));
-                    }
-                }
-            }
+            LeaderAction::SendLog { link, after, through } => self.send_log(id, link, after, through),
             LeaderAction::MeasureLog { .. } | LeaderAction::Throttled { .. } | LeaderAction::Unthrottled => {}
             LeaderAction::ReportWhenSent { link } => {
                 if let Some(wire) = self.wires.get_mut(&link).filter(|wire| !wire.cut) {

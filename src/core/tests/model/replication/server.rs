@@ -140,8 +140,8 @@ impl Server {
             snapshot_bytes_max: 0,
             container_check_interval_ms: 60_000,
             containers_per_minute_max: 10_000,
-            tick_period: std::time::Duration::from_secs(86_400),
-            drain_timeout: std::time::Duration::ZERO,
+            tick_period: Duration::from_secs(86_400),
+            drain_timeout: Duration::ZERO,
             seed,
         };
         let (active, configurations) = (self.files.committed().clone(), self.files.clone());
