@@ -825,7 +825,7 @@ fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
 /// The size of a znode: the length of its path plus the length of its data. As in Java, the path is measured in UTF-16
 /// units.
 pub(super) fn size_of_znode(znode: &Znode) -> u64 {
-    let path = if znode.path.is_ascii() { znode.path.len() } else { znode.path.encode_utf16().count() };
+    let path = if znode.has_ascii_path() { znode.path.len() } else { znode.path.encode_utf16().count() };
     (path + znode.data_len()) as u64
 }
 

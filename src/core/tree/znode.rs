@@ -240,6 +240,10 @@ impl Znode {
         self.data.as_ref().map_or(0, |data| data.len())
     }
 
+    pub(super) const fn has_ascii_path(&self) -> bool {
+        self.marks.has_ascii_path()
+    }
+
     /// This znode's contribution to the tree's digest.
     pub(super) fn digest(&self) -> digest::Sum {
         if !self.marks.is_digested() {

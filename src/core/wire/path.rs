@@ -15,12 +15,24 @@ pub fn is_valid(path: &str) -> bool {
     if bytes == b"/" {
         return true;
     }
-    // Check for printable ASCII first, because every write calls this function and nearly all paths are ASCII. A fold
-    // has no early exit, so the compiler can make it check many bytes at once.
-    let is_plain = bytes.iter().fold(true, |all, byte| all & matches!(byte, b' '..=b'~'));
     bytes.first() == Some(&b'/')
-        && (is_plain || path.chars().all(is_allowed))
-        && bytes.iter().enumerate().all(|(at, byte)| *byte != b'/' || begins_name(&bytes[at + 1..]))
+        && (is_plain(bytes)
+            || path.chars().all(is_allowed)
+                && bytes.iter().enumerate().all(|(at, byte)| *byte != b'/' || begins_name(&bytes[at + 1..])))
+}
+
+/// A quick proof that a path with a leading slash is valid: it is printable ASCII, and no name is empty or begins with a dot.
+/// Every write needs it. A fold over a fixed length has no branch, so the compiler checks all its bytes at once.
+#[inline]
+fn is_plain(bytes: &[u8]) -> bool {
+    let is_block_plain = |block: &[u8; 17]| {
+        (0..16).fold(true, |all, at| {
+            let (byte, next) = (block[at], block[at + 1]);
+            all & matches!(next, b' '..=b'~') & !((byte == b'/') & matches!(next, b'.' | b'/'))
+        })
+    };
+    bytes.last_chunk().is_some_and(|last| last[16] != b'/' && is_block_plain(last))
+        && (0..bytes.len()).step_by(16).map_while(|at| bytes[at..].first_chunk()).all(is_block_plain)
 }
 
 /// Whether the bytes after a slash start with a valid name. The empty name, `.` and `..` are invalid.
@@ -83,6 +95,16 @@ pub fn abridged(path: &str) -> std::borrow::Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_flaw_is_found_at_every_place_of_a_long_path() {
+        for (before, after) in (0..40).flat_map(|before| (0..40).map(move |after| (before, after))) {
+            for middle in ["a", "/", "//", "/.", "/./", "/..", "\0", "\u{7f}", "\u{80}", "ü"] {
+                let path = format!("/{}{middle}{}", "a".repeat(before), "a".repeat(after));
+                assert_eq!(is_valid(&path), first_bad_name(&path).is_none(), "{path:?}");
+            }
+        }
+    }
 
     #[test]
     fn path_utils_validate_path() {
