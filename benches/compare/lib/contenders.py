@@ -74,9 +74,12 @@ class Contender:
 
 
 class ZooKeeper(Contender):
-    """Apache's server or ours: `kind` is "apache" or "zoo". Only a single server can have a `data_folder`."""
+    """Apache's server or ours: `kind` is "apache" or "zoo". Only a single server can have a `data_folder`.
 
-    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None, data_folder=None):
+    `layout` returns further keys for a server, given its cores.
+    """
+
+    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None, data_folder=None, layout=None):
         super().__init__(count, keys, data, [server_binary(), "bench"])
         if count == 1:
             self.servers = One(kind, (config or {}) | ({"dataDir": str(data_folder)} if data_folder else {}))
@@ -86,6 +89,7 @@ class ZooKeeper(Contender):
             self.members, self.network = list(self.servers.ensemble.members.values()), self.servers.ensemble.network
         for member, cores in zip(self.members, self.cores):
             member.launch = on_cores(cores)
+            member.keys |= layout(cores) if layout else {}
         self.servers.__enter__()
 
     hosts = property(lambda self: self.servers.hosts)

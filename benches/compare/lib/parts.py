@@ -12,7 +12,7 @@ from pathlib import Path
 
 from benches.compare.lib import capped, threads
 from benches.compare.lib import workloads as work
-from benches.compare.lib.contenders import Etcd, ZooKeeper, divide_cores
+from benches.compare.lib.contenders import Etcd, ZooKeeper
 from benches.compare.lib.failover import CRASH, DEAD_MACHINE, pause_after
 from benches.compare.lib.load import Failed
 from benches.compare.lib.report import APACHE, CAPPED_SIDES, EPOLL, ETCD, OURS, SIDES
@@ -180,11 +180,12 @@ def capped_volume(part):
 
 
 def thread_costs(part):
-    _, (cores,) = divide_cores(1)
     for shards in in_turns(threads.SHARD_COUNTS, part.options.rounds):
-        with part.servers([OURS], 1, part.options.keys, config=threads.layout(shards, cores)):
-            for workload in threads.WORKLOADS:
-                part.note("threads", workload.name, str(shards), threads.costs(part.quiet(OURS), workload, part.seconds(workload)))
+        for count, workloads in threads.WORKLOADS.items():
+            with part.servers([OURS], count, part.options.keys, layout=partial(threads.layout, shards)):
+                for workload in workloads:
+                    for row, costs in threads.costs(part.quiet(OURS), workload, part.seconds(workload)).items():
+                        part.note("threads", row, str(shards), costs)
 
 
 def fio(part):

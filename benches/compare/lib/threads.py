@@ -14,10 +14,9 @@ from benches.compare.lib.figures import spread
 SHARD_COUNTS = (1, 8, 30)
 MODEL_CORES = (8, 16, 32)
 # Only the pipelined writes need time, to include a snapshot.
-WORKLOADS = [
-    *(replace(each, seconds=3) for each in (work.LONE_WRITE, work.READS, work.PIPELINED_READS)),
-    replace(work.PIPELINED_WRITES, seconds=10),
-]
+WRITES = replace(work.PIPELINED_WRITES, seconds=10)
+# By the number of servers.
+WORKLOADS = {1: [*(replace(each, seconds=3) for each in (work.LONE_WRITE, work.READS, work.PIPELINED_READS)), WRITES], 3: [WRITES]}
 # By the thread's name, without its number.
 GROUPS = {"zoo-shard": "shards", "zoo-replica": "replica", "zoo-log": "log"}
 
@@ -46,11 +45,16 @@ def counters(pid):
     return found
 
 
-def costs(server, workload, seconds):
-    """Runs the workload, and returns by how much each counter grows per operation."""
-    before = counters(*server.pids)
-    operations = server.run(workload, seconds, 0)["operations"]
-    return {name: (value - before[name]) / operations for name, value in counters(*server.pids).items()}
+def costs(servers, workload, seconds):
+    """Runs the workload. Returns by how much each counter grows per operation, by the name of the table's row."""
+    if len(servers.pids) == 1:
+        pids = {workload.name: servers.pids[0]}
+    else:
+        leader, follower = (servers.pids[(servers.leader() + offset) % len(servers.pids)] for offset in (-1, 0))
+        pids = {f"{workload.name}, leader of three": leader, f"{workload.name}, follower of three": follower}
+    before = {row: counters(pid) for row, pid in pids.items()}
+    operations = servers.run(workload, seconds, 0)["operations"]
+    return {row: {name: (value - before[row][name]) / operations for name, value in counters(pid).items()} for row, pid in pids.items()}
 
 
 def cells(runs, names, unit=""):
@@ -83,7 +87,7 @@ def model_table(results):
     # A lone write waits for the disk, and not for a core.
     modeled = {name: of for name, of in results.items() if name != work.LONE_WRITE.name and len(of) == len(SHARD_COUNTS)}
     rows = [[name, *(estimate(of, cores) for cores in MODEL_CORES)] for name, of in modeled.items()]
-    return "One server with more cores: a model, not a measurement", ["Costs as in", *(f"{cores} cores" for cores in MODEL_CORES)], rows
+    return "Servers with more cores: a model, not a measurement", ["Costs as in", *(f"{cores} cores" for cores in MODEL_CORES)], rows
 
 
 def tables(results):
