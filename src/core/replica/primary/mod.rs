@@ -10,7 +10,7 @@ mod session_close;
 
 pub(super) use close_queue::{CloseQueue, CloseRequester};
 pub(super) use maintenance::{change_key, maintain};
-pub(super) use requests::{can_handle_forwarded, can_handle_now, handle_connect, handle_write, has_space_for_write};
+pub(super) use requests::{can_handle_forwarded, can_handle_now, handle_connect, handle_write, must_refuse};
 pub(super) use session_close::{defer_close, process_close_queue};
 
 use super::common::Common;

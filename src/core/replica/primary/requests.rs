@@ -33,9 +33,14 @@ pub(crate) fn can_handle_forwarded(common: &Common, request: &Request<'_>) -> bo
             && common.has_space_for(common.pipeline().create_len_bound(), SESSION_RESERVE_BYTES / 2)
 }
 
+/// Whether a request that can be handled now must be refused. Only a full disk lets it come that far without space.
+pub(crate) fn must_refuse(common: &Common, request: &Request<'_>) -> bool {
+    (common.space().is_disk_full() || common.space().is_quorum_full()) && !has_space_for_write(common, request)
+}
+
 /// Whether the log has space for all records that this request can produce. Part of the log space is reserved for
 /// creating, moving and closing sessions. Other requests must fit without that reserve.
-pub(crate) fn has_space_for_write(common: &Common, request: &Request<'_>) -> bool {
+fn has_space_for_write(common: &Common, request: &Request<'_>) -> bool {
     if request.op == OpCode::SYNC {
         return true;
     }
@@ -103,7 +108,7 @@ pub(crate) fn handle_write<P: Primary>(
     }
     common.begin_write(connection, write.after_read);
     let request = request_of(bodies, write);
-    if !has_space_for_write(common, &request) {
+    if must_refuse(common, &request) {
         common.refuse_writes_if_full(true);
         common.count(Counter::RequestsRefused, 1);
         reply_error(common, write, ErrorCode::SYSTEM_ERROR);

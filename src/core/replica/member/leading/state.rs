@@ -779,7 +779,7 @@ impl Leading {
             self.zab.sync_request(Some(link), cx.common.pipeline().zxid());
             return Ok(());
         }
-        if !primary::has_space_for_write(cx.common, &request) {
+        if primary::must_refuse(cx.common, &request) {
             cx.common.count(Counter::RequestsRefused, 1);
             primary::transact_unanswered(self, cx.common, |pipeline, sink| {
                 pipeline.refuse_forwarded(now.wall, &request, sink)
