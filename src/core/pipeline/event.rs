@@ -27,7 +27,7 @@ pub const fn tables_of(change: &Change) -> Tables {
 /// Whether a client with these identities may be notified of a change. The client needs READ permission on the znode
 /// (CVE-2024-23944). A one-shot watch is consumed even if the client is not notified.
 pub fn may_notify(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
-    acl_allows_event(&change.acl, identities, options)
+    change.acl.as_ref().is_none_or(|acl| acl_allows_event(acl, identities, options))
 }
 
 /// Like [`may_notify`], for a caller that has kept only the change's [ACL](Change::acl).
@@ -48,6 +48,9 @@ impl AclCache {
         if identities.len() <= FEW_IDENTITIES {
             return may_notify(change, identities, options);
         }
-        self.0.entry(watcher).or_default().check(&change.acl, Perms::READ, identities, options).is_ok()
+        change
+            .acl
+            .as_ref()
+            .is_none_or(|acl| self.0.entry(watcher).or_default().check(acl, Perms::READ, identities, options).is_ok())
     }
 }

@@ -25,7 +25,7 @@ use super::view::{Version, View};
 use super::znode::{Listed, NodeOptions, Owner, SubtreeId, Znode, split_path};
 use crate::ids::{SessionId, Zxid};
 use crate::time::WallTime;
-use crate::wire::acl::AclList;
+use crate::wire::acl::{AclList, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::session_key::{KeyChange, SessionKey};
@@ -123,8 +123,9 @@ pub struct Change {
     /// The transaction that caused the change.
     pub zxid: Zxid,
     /// The ACL of the znode at `path`. For an event about changed children, that znode is the parent. A watcher
-    /// receives the event only if this ACL grants it READ permission.
-    pub acl: Arc<AclEntry>,
+    /// receives the event only if this ACL grants it READ permission. `None` if anyone has that. Most znodes share one such
+    /// ACL, whose reference count would move between the cores with each write.
+    pub acl: Option<Arc<AclEntry>>,
     /// Which kinds of watches to trigger: data watches, child watches or both.
     pub tables: Tables,
     /// Bytes of data that a create or setData wrote, or 0 for other operations. Used for metrics.
@@ -367,8 +368,10 @@ impl Tree {
         }
         self.history.note(header.zxid, self.head.digest.utf8);
         if let Some(recent) = &mut self.head.recent {
+            let open = self.head.acls.get(AclId::OPEN);
             for change in changes[first_change..].iter().filter(|change| change.tables != Tables::Child) {
-                let deleted = (change.event == EventType::NodeDeleted).then(|| change.acl.clone());
+                let deleted = (change.event == EventType::NodeDeleted)
+                    .then(|| change.acl.clone().unwrap_or_else(|| open.clone()));
                 recent.push(RecentChange { zxid: change.zxid, path: change.path.clone(), deleted });
             }
         }
@@ -512,7 +515,7 @@ impl Tree {
 
         let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
         let (path, acl, bytes) = (znode.path.clone(), znode.acl_id(), znode.data_len());
-        let acl_entry = Arc::clone(head.acl(acl));
+        let acl_entry = unless_public(head.acl(acl));
         if znode.num_children() > 0 {
             self.remove_below(&path);
         }
@@ -789,7 +792,7 @@ impl Tree {
             event,
             path,
             zxid,
-            acl: Arc::clone(self.head.acl(acl)),
+            acl: unless_public(self.head.acl(acl)),
             tables,
             data_len: 0,
             ended_session: SessionId::NONE,
@@ -810,6 +813,11 @@ impl Drop for Tree {
             lists.iter_mut().for_each(|list| list.clear(heap));
         });
     }
+}
+
+/// See [`Change::acl`].
+fn unless_public(acl: &Arc<AclEntry>) -> Option<Arc<AclEntry>> {
+    (!acl.anyone.intersects(Perms::READ)).then(|| Arc::clone(acl))
 }
 
 /// Updates a parent's cversion and pzxid after a child was created. Does nothing unless the new cversion is higher than

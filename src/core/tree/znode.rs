@@ -240,7 +240,7 @@ impl Znode {
         self.data.as_ref().map_or(0, |data| data.len())
     }
 
-    pub(super) const fn has_ascii_path(&self) -> bool {
+    pub(super) fn has_ascii_path(&self) -> bool {
         self.marks.has_ascii_path()
     }
 

@@ -27,8 +27,9 @@ fn sessions_of(pipeline: &Pipeline) -> Vec<(SessionId, i32)> {
 }
 
 fn assert_same_changes(one: &[Change], other: &[Change]) {
-    let shown =
-        |change: &Change| (change.event, change.path.clone(), change.zxid, change.acl.list.clone(), change.tables);
+    let shown = |change: &Change| {
+        (change.event, change.path.clone(), change.zxid, change.acl.as_ref().map(|acl| acl.list.clone()), change.tables)
+    };
     assert_eq!(one.iter().map(shown).collect::<Vec<_>>(), other.iter().map(shown).collect::<Vec<_>>());
 }
 

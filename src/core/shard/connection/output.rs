@@ -21,7 +21,7 @@ use std::sync::Arc;
 use crate::pipeline::{acl_allows_event, auth};
 use crate::tree::{AclEntry, Change};
 use crate::watch::{Events, positions};
-use crate::wire::acl::{Id, Perms};
+use crate::wire::acl::Id;
 use crate::wire::translator::Translator;
 use crate::wire::watch_event::put_event_frame;
 use bytes::Bytes;
@@ -70,9 +70,9 @@ impl Block {
         for change in changes {
             let start = frames.len();
             put_event_frame(&mut frames, change.event, &change.path, change.zxid);
-            let acl = (!change.acl.anyone.intersects(Perms::READ)).then(|| {
-                acls.iter().position(|known| Arc::ptr_eq(known, &change.acl)).unwrap_or_else(|| {
-                    acls.push(change.acl.clone());
+            let acl = change.acl.as_ref().map(|acl| {
+                acls.iter().position(|known| Arc::ptr_eq(known, acl)).unwrap_or_else(|| {
+                    acls.push(acl.clone());
                     acls.len() - 1
                 })
             });
@@ -398,7 +398,7 @@ impl Output {
 mod tests {
     use crate::ids::{SessionId, Zxid};
     use crate::tree::Tables;
-    use crate::wire::acl::{Acl, AclList};
+    use crate::wire::acl::{Acl, AclList, Perms};
     use crate::wire::watch_event::EventType;
 
     use super::*;
@@ -416,7 +416,7 @@ mod tests {
             event,
             path,
             zxid: Zxid(1),
-            acl: Arc::new(AclEntry::new(acl)),
+            acl: (acl != AclList::OPEN).then(|| Arc::new(AclEntry::new(acl))),
             tables: Tables::Data,
             data_len: 0,
             ended_session: SessionId::NONE,
@@ -476,7 +476,7 @@ mod tests {
         let memory = Rc::new(MemoryUsage::new(&Options::default(), Arc::default()));
         let entries: Vec<_> = (0..1000).map(|number| Acl { perms: Perms::READ, id: user(number) }).collect();
         let change = change(0, AclList::from_entries(entries.iter()));
-        let len = change.acl.list.as_bytes().len();
+        let len = change.acl.as_ref().unwrap().list.as_bytes().len();
         let (first, second) = (Block::new(&[&change], memory.clone()), Block::new(&[&change], memory.clone()));
         assert!((len..2 * len).contains(&memory.buffered.get()) && first.bytes() > len && second.bytes() < len);
         drop(first);

@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::wire::acl::Perms;
+use crate::wire::acl::{Acl, Id};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::txn::SubTxn;
 
@@ -182,16 +183,19 @@ fn set_data_takes_the_version_from_the_transaction() {
 fn set_acl_changes_aversion_and_triggers_no_watch() {
     let mut world = World::new();
     world.create("/a", "");
-    let set = |path: &'static str| Txn::SetAcl { path: path.into(), acl: AclList::READ_ONLY, version: 4 };
+    let entry = Acl { perms: Perms::ALL, id: Id::new("digest", "bob:x") };
+    let private = AclList::from_entries([entry].iter());
+    let acl_of = |change: &Change| change.acl.as_ref().map(|acl| acl.list.clone());
+    let set = |path: &'static str| Txn::SetAcl { path: path.into(), acl: private.clone(), version: 4 };
     let stat = world.apply(OpCode::SET_ACL, &set("/a")).stat.expect("setACL answers with a stat");
     assert_eq!((stat.aversion, stat.version, stat.mzxid), (4, 0, Zxid(1)));
     assert!(world.changes.is_empty());
     assert_eq!(world.apply(OpCode::SET_ACL, &set("/b")).err, ErrorCode::NO_NODE);
     world.create("/a/b", "");
-    assert_eq!(world.changes[0].acl.list, AclList::OPEN);
-    assert_eq!(world.changes[1].acl.list, AclList::READ_ONLY, "a child event carries the parent's ACL");
+    assert_eq!(acl_of(&world.changes[0]), None, "anyone may read it");
+    assert_eq!(acl_of(&world.changes[1]), Some(private.clone()), "a child event carries the parent's ACL");
     world.delete("/a");
-    assert_eq!(world.changes[0].acl.list, AclList::READ_ONLY, "a delete event carries the znode's last ACL");
+    assert_eq!(acl_of(&world.changes[0]), Some(private), "a delete event carries the znode's last ACL");
 }
 
 #[test]
