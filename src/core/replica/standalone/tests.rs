@@ -119,10 +119,9 @@ fn a_stop_waits_for_the_log_until_its_deadline() {
         replica.end_turn(at(0));
         assert!(!replica.has_stopped());
         if is_durable {
-            _ = run(&mut replica, at(0))
-        } else {
-            replica.end_turn(at(1))
+            replica.handle(at(0), Event::durable(replica.common().log_end()));
         }
+        replica.end_turn(at(u64::from(!is_durable)));
         assert!(replica.has_stopped());
     }
 }

@@ -1,8 +1,7 @@
 //! Tests how each type of transaction changes the tree, one rule at a time.
 
 use super::*;
-use crate::wire::acl::Perms;
-use crate::wire::acl::{Acl, Id};
+use crate::wire::acl::{Acl, Id, Perms};
 use crate::wire::error_code::ErrorCode;
 use crate::wire::txn::SubTxn;
 
