@@ -708,10 +708,9 @@ impl Leading {
     pub(crate) fn watch_full_disks(&mut self, cx: &mut Context<'_>) -> Step {
         let is_full = self.has_clients() && self.zab.update_full_disks(cx.common.space().is_exhausted());
         cx.common.note_followers_room(self.zab.followers_room());
-        if cx.common.space_mut().set_quorum_full(is_full) {
-            self.resume_stalled(cx)?;
-        }
-        Ok(())
+        let has_changed = cx.common.space_mut().set_quorum_full(is_full);
+        cx.full_disk.note_log(cx.now(), cx.common.space().is_exhausted());
+        if has_changed { self.resume_stalled(cx) } else { Ok(()) }
     }
 
     /// Resumes the stalled requests as far as the log and the ZAB leader have space.
@@ -761,9 +760,6 @@ impl Leading {
                 let before = cx.common.pipeline().zxid();
                 primary::handle_write(self, cx.common, bodies, &write)?;
                 self.unanswered.push(cx.common, bodies, write, before);
-                if cx.common.space().is_exhausted() {
-                    cx.full_disk.note_log(cx.now(), true);
-                }
                 self.submit_if_reconfigured(cx);
             }
         }

@@ -140,6 +140,17 @@ fn if_no_quorum_has_disk_space_the_leader_stays_and_all_members_refuse_writes() 
     }
 }
 
+/// It reports that it refuses writes, although its log still has allocated space.
+#[test]
+fn a_full_leader_steps_down_when_only_its_followers_are_freed() {
+    let mut world = led();
+    (1..=3).for_each(|id| world.space(id, world.logs[&id].0 + (60 << 20), true));
+    world.run(100);
+    (1..=2).for_each(|id| world.space(id, u64::MAX / 2, false));
+    world.run(5000);
+    assert_eq!(world.terms(), 2);
+}
+
 #[test]
 fn a_write_that_already_waits_is_refused_when_the_last_quorum_fills_up() {
     let mut world = led();
