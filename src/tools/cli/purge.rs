@@ -89,6 +89,9 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
              away, the archive gets a gap. Let the server purge instead: set autopurge.purgeInterval=1",
         );
     }
+    if plan.files.is_empty() {
+        print_text(&format!("nothing to remove: all files are needed to keep the newest {} snapshots\n", args.keep));
+    }
     for FileEntry { name, len } in &plan.files {
         let path = folder_of(name).join(name);
         if args.dry_run {

@@ -64,6 +64,7 @@ fn check_quota(tree_bytes: u64, options: &Options) -> Result<(), Failure> {
     let (configured, limit) = (options.pipeline.memory_quota, Memory::find().limit());
     let quota = replica::quota(configured, limit).min(replica::ceiling(limit));
     if tree_bytes < quota {
+        print_text(&format!("the tree takes {} % of its memory quota\n", tree_bytes * 100 / quota));
         return Ok(());
     }
     let (tree, quota) = (tree_bytes.div_ceil(1 << 20), quota >> 20);

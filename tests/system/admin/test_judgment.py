@@ -112,7 +112,7 @@ def test_full_disk(mount, start_admin):
     assert client.create("/more", bytes(500_000)).err == SYSTEM_ERROR
     expect(server, "unavailable", "disk_full", RED | {"ZooWritesRefused", "ZooDiskSpaceLow"})
     assert [fetch(server, f"/health/ready?allow={state}").status for state in ("disk_full", "memory_full")] == [200, 503]
-    assert "zoo-server purge" in zoo_server("status", "--timeout", "30s", "--server", server.address).stdout
+    assert "Enlarge the volume" in zoo_server("status", "--timeout", "30s", "--server", server.address).stdout
     give_room(disk)
     expect(server, "healthy", "serving", ())
 

@@ -128,7 +128,7 @@ impl LogSpace {
         self.admit_through = admit_through;
         self.is_disk_full = is_disk_full;
         if !is_disk_full && std::mem::take(&mut self.is_exhausted) {
-            tracing::warn!(target: "storage", "disk space is available again: writes are accepted");
+            tracing::warn!(target: "storage", "disk space is available again: this server accepts writes");
         }
     }
 

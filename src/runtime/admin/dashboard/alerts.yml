@@ -143,8 +143,8 @@ groups:
         annotations:
           summary: "The server {{ $labels.instance }} refuses writes ({{ $labels.state }})."
           description: >-
-            Reads still work. For a full disk, run `zoo-server purge` or enlarge the disk. For full memory, delete
-            znodes, or restart the server with a higher limit.
+            Reads still work. For a full disk, enlarge the volume or remove other programs' files. For full
+            memory, delete znodes, or restart the server with a higher limit.
 
       - alert: ZooMemberDiverged
         expr: zoo:server:state{state="diverged"} == 1
