@@ -25,8 +25,8 @@ pub struct Shared {
     pub(crate) unsent: AtomicUsize,
     /// How many `buffered` bytes the memory could hold at the last measurement.
     pub(crate) buffered_max: AtomicUsize,
-    /// Whether less than a twentieth of the memory was free then.
-    pub(crate) is_memory_at_risk: AtomicBool,
+    /// The same, without counting on the reserve. Old versions of the tree can take that.
+    pub(crate) buffered_spare: AtomicUsize,
     /// When each shard's oldest long read began, or `u64::MAX` if it has none.
     pub(crate) oldest_reads: Vec<AtomicU64>,
     /// The memory of each shard's watches in bytes, as last reported by that shard.
@@ -40,6 +40,7 @@ impl Shared {
         Self {
             newest: AtomicI64::new(zxid.0),
             buffered_max: AtomicUsize::new(usize::MAX),
+            buffered_spare: AtomicUsize::new(usize::MAX),
             oldest_reads: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             watch_bytes,
             ..Self::default()
@@ -70,9 +71,10 @@ impl Shared {
     ///
     /// Buffers may use half of what everything else leaves. The quota leaves the reserve free, so they always have half of that.
     pub fn report_memory(&self, free: u64, limit: u64) {
-        self.is_memory_at_risk.store(free < limit / 20, Ordering::Relaxed);
-        let left = free.saturating_add(self.buffered() as u64).max(reserve(limit));
-        self.buffered_max.store(usize::try_from(left / 2).unwrap_or(usize::MAX), Ordering::Relaxed);
+        let (left, half) =
+            (free.saturating_add(self.buffered() as u64), |bytes| usize::try_from(bytes / 2).unwrap_or(usize::MAX));
+        self.buffered_spare.store(half(left), Ordering::Relaxed);
+        self.buffered_max.store(half(left.max(reserve(limit))), Ordering::Relaxed);
     }
 
     pub(crate) const fn shards(&self) -> usize {

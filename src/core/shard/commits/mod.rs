@@ -48,6 +48,7 @@ impl Shard {
 
     pub(crate) fn publish(&mut self, published: &Published) {
         if !self.long_reads.is_empty() {
+            self.shed_overdue_reads(self.clock.now());
             self.set_watches_of_long_reads(published);
         }
         let now = self.clock.now();

@@ -31,7 +31,7 @@ impl Shard {
         }
         self.forget_closed_waiters();
         self.shed_stalled();
-        self.shed_overdue_read(now);
+        self.shed_overdue_reads(now);
         self.report_watch_bytes();
         self.clients.tick(now, |id| self.connections.live(id).is_some());
         self.refresh_limits();

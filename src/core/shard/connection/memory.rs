@@ -118,10 +118,12 @@ impl MemoryUsage {
     }
 
     /// How long a read's response may be. It does not depend on what other connections hold. Only the server's oldest
-    /// read grows this far, and it leaves them the part with which memory becomes tight.
+    /// read grows this far, and it leaves them the part with which memory becomes tight. A growing response is copied, so it
+    /// gets more than half of the budget only if twice its size is really free.
     #[inline]
     pub(crate) fn read_bytes_max(&self) -> usize {
-        READ_BYTES_MIN.max(self.budget() / 8 * 7)
+        let spare = self.budget().min(self.spare());
+        self.read_request_bytes_max().max(spare / 8 * 7)
     }
 
     /// How long the request of a read may be.
@@ -129,9 +131,16 @@ impl MemoryUsage {
         READ_BYTES_MIN.max(self.budget() / 2)
     }
 
-    /// Whether the process is about to run out of memory, whatever the buffers hold.
-    pub(crate) fn is_process_at_risk(&self) -> bool {
-        self.shared.is_memory_at_risk.load(Ordering::Relaxed)
+    /// Half of the memory that everything but the buffers leaves.
+    #[inline]
+    pub(crate) fn spare(&self) -> usize {
+        self.shared.buffered_spare.load(Ordering::Relaxed)
+    }
+
+    /// Whether other data has begun to take the buffers' reserve, and has clearly grown since [`Self::spare`] was `earlier`.
+    pub(crate) fn has_lost_reserve_since(&self, earlier: usize) -> bool {
+        let (spare, assured) = (self.spare(), self.shared.buffered_max.load(Ordering::Relaxed));
+        spare < assured && earlier.saturating_sub(spare) > assured / 8
     }
 
     /// How much a connection may set aside for the reads that wait for its writes, unless memory is tight.

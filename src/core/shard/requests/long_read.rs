@@ -59,6 +59,8 @@ struct LongRead {
     body: Body,
     received: Instant,
     began: Instant,
+    /// [`MemoryUsage::spare`] at that time.
+    spare: usize,
     /// Its part of the connection's `building` bytes.
     bytes: usize,
 }
@@ -158,7 +160,9 @@ impl Shard {
         // A queued read voids the ticket of its connection's next request, whose response could not be sent first.
         let ticket = self.connections[slot].ticket.take().filter(|_| body.is_in_input());
         let ticket = ticket.unwrap_or_else(|| self.schedule.draw_ticket());
-        let read = LongRead { connection, ticket, unfinished, effect: None, header, body, received, began, bytes: 0 };
+        let spare = self.memory.spare();
+        let read =
+            LongRead { connection, ticket, unfinished, effect: None, header, body, received, began, spare, bytes: 0 };
         let index = self.long_reads.insert(read);
         self.on_slice_done(index);
         self.schedule.push(Job::LongRead);
@@ -204,21 +208,29 @@ impl Shard {
         !self.long_reads.is_empty()
     }
 
-    /// Ends a read that has waited for memory for its session's timeout. It holds up the younger reads, and keeps an old
-    /// version of the tree. So it ends sooner if the process is about to run out of memory.
-    pub(crate) fn shed_overdue_read(&mut self, now: Instant) {
-        while let Some(read) = self.long_reads.reads.front().filter(|_| !self.memory.admits_oldest_read()) {
-            let connection = &self.connections[read.connection.slot];
+    /// Ends the reads that have waited for memory too long. The oldest one holds up the others, so it may wait for its
+    /// session's timeout. Each also keeps an old version of the tree, so none waits while that fills the process's memory.
+    pub(crate) fn shed_overdue_reads(&mut self, now: Instant) {
+        if !self.memory.is_tight() {
+            return;
+        }
+        let is_overdue = |(index, read): &(usize, &LongRead)| {
             let is_outdated = read.version(&self.version).zxid() < self.version.zxid();
-            if now.since(read.began) <= connection.timeout() && !(is_outdated && self.memory.is_process_at_risk()) {
-                return;
+            *index == 0 && now.since(read.began) > self.connections[read.connection.slot].timeout()
+                || is_outdated && self.memory.has_lost_reserve_since(read.spare)
+        };
+        let waiting = self.long_reads.reads.iter().enumerate().skip(self.memory.admits_oldest_read().into());
+        for id in waiting.filter(is_overdue).map(|(_, read)| read.connection).collect::<Vec<_>>() {
+            if !self.long_reads.has(id) {
+                continue;
             }
+            let connection = &self.connections[id.slot];
             tracing::warn!(
                 target: "client",
                 peer = %connection.peer, session = %connection.session, max_total_bytes = self.memory.budget(),
                 "read has waited for memory too long, closing connection; more memory allows more"
             );
-            self.shed(read.connection);
+            self.shed(id);
         }
     }
 
