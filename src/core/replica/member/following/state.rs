@@ -58,7 +58,8 @@ pub(crate) const LONG_READ_PAUSE: Duration = Duration::from_secs(60);
 /// could replace all data, and the shards would hold a second tree.
 const RELEASE_AFTER_BYTES: usize = 8 << 20;
 
-/// The same for a learner that has kept connections, which must then be closed. A DIFF from the ring is shorter.
+/// The same for a learner that has kept connections, which must then be closed, while it has memory to spare.
+/// A DIFF from the ring is shorter.
 const KEPT_RELEASE_AFTER_BYTES: usize = 64 << 20;
 
 /// A read of this many bytes is more than pings, even if it completes no packet.
@@ -665,7 +666,8 @@ impl Following {
 
     fn release_if_due(&mut self, cx: &mut Context<'_>, record_len: usize) {
         self.unreleased_bytes += record_len;
-        if self.unreleased_bytes > if cx.kept.is_some() { KEPT_RELEASE_AFTER_BYTES } else { RELEASE_AFTER_BYTES } {
+        let can_wait = cx.kept.is_some() && cx.common.pipeline().headroom() > 0;
+        if self.unreleased_bytes > if can_wait { KEPT_RELEASE_AFTER_BYTES } else { RELEASE_AFTER_BYTES } {
             self.unreleased_bytes = 0;
             cx.close_kept("this member is far behind");
             rebuild::release_old_versions(cx);
