@@ -56,7 +56,8 @@ impl Client {
     /// their descendants. With the extensions, the list shows one state of the tree, unless the server refuses it.
     pub fn descendants(&self, path: &str) -> Result<Vec<String>, Error> {
         let listed = self.on_path("descendants", path, |at| {
-            let listed = self.on_subtree(Features::GET_CHILDREN_RECURSIVE, OpCode::LIST_RECURSIVE, at, decode_strings);
+            let listed =
+                self.on_subtree(Features::GET_CHILDREN_RECURSIVE, OpCode::LIST_RECURSIVE, at, u32::MAX, decode_strings);
             Ok(none_if(ErrorCode::BAD_ARGUMENTS, listed)?.flatten())
         })?;
         match listed {
@@ -71,7 +72,7 @@ impl Client {
     /// Otherwise it works like [`delete_in_batches`](Self::delete_in_batches).
     pub fn delete_recursive(&self, path: &str) -> Result<(), Error> {
         let deleted = self.on_path("delete", path, |at| {
-            match self.on_subtree(Features::REMOVE_RECURSIVE, OpCode::REMOVE_RECURSIVE, at, |_| Ok(())) {
+            match self.on_subtree(Features::REMOVE_RECURSIVE, OpCode::REMOVE_RECURSIVE, at, u32::MAX, |_| Ok(())) {
                 Err(ErrorKind::Code(ErrorCode::NOT_EMPTY | ErrorCode::NO_AUTH)) => Ok(None),
                 other => other,
             }
@@ -86,8 +87,18 @@ impl Client {
     }
 
     /// Lists a subtree, and deletes it with multis of `batch_len` znodes. After an error, a part of it may be gone.
+    /// With the extensions, this also works if a znode has more children than the server can list.
     pub fn delete_in_batches(&self, path: &str, batch_len: NonZeroUsize) -> Result<(), Error> {
-        let below = self.walk(path, &[ErrorCode::NO_NODE])?;
+        let below = loop {
+            match self.walk(path, &[ErrorCode::NO_NODE]) {
+                Err(error) if error.code() == Some(ErrorCode::SYSTEM_ERROR) => {
+                    if !self.delete_by_pages(error.path().unwrap_or(path), batch_len)? {
+                        return Err(error);
+                    }
+                }
+                below => break below?,
+            }
+        };
         let leaves_first = below.iter().rev().map(String::as_str).chain([path]);
         let deletes: Vec<_> = leaves_first.map(|path| Op::delete(path, None)).collect();
         let wait = |batch: PendingMulti<'_>| batch.wait().map(drop);
@@ -99,6 +110,24 @@ impl Client {
             in_flight.push_back(self.submit_multi(batch)?);
         }
         in_flight.into_iter().try_for_each(wait)
+    }
+
+    /// Deletes children of a znode whose list is too large for the server, until less than a page is left. Returns whether it
+    /// deleted any. Only the extensions can list a part.
+    fn delete_by_pages(&self, parent: &str, page_len: NonZeroUsize) -> Result<bool, Error> {
+        let (limit, mut has_deleted) = (u32::try_from(page_len.get()).unwrap_or(u32::MAX), false);
+        loop {
+            let listed = self.on_path("children", parent, |at| {
+                self.on_subtree(Features::GET_CHILDREN_RECURSIVE, OpCode::LIST_RECURSIVE, at, limit, decode_strings)
+            })?;
+            let Some(page) = listed.filter(|page| page.len() == page_len.get()) else { return Ok(has_deleted) };
+            let paths = || page.iter().map(|path| self.shared.servers.client_path(path));
+            // That fails if one of them has children.
+            if self.multi(&paths().map(|path| Op::delete(path, None)).collect::<Vec<_>>()).is_err() {
+                paths().try_for_each(|path| self.delete_recursive(path))?;
+            }
+            has_deleted = true;
+        }
     }
 
     /// Lists the descendants of `root` with one request each. Omits those that fail with one of the `skipped` errors.
@@ -117,15 +146,16 @@ impl Client {
         Ok(paths)
     }
 
-    /// Sends a request for the whole subtree at `at`. Returns `None` if the server lacks the feature.
+    /// Sends a request for up to `limit` znodes of the subtree at `at`. Returns `None` if the server lacks the feature.
     fn on_subtree<T>(
         &self,
         feature: Features,
         op: OpCode,
         at: String,
+        limit: u32,
         decode: impl FnOnce(&mut Reader<'_>) -> Result<T, DecodeError>,
     ) -> Result<Option<T>, ErrorKind> {
-        let request = SubtreeRequest { path: at.into(), limit: u32::MAX };
+        let request = SubtreeRequest { path: at.into(), limit };
         self.server_has(feature)?.then(|| self.call(op, None, |out| request.encode(out), decode)).transpose()
     }
 

@@ -14,7 +14,7 @@ from tests.system.lib.client import OK, SESSION_MS, SYSTEM_ERROR, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.disks import fill, give_room
 from tests.system.lib.ensemble import SAMPLE_CONFIG
-from tests.system.lib.frames import OPEN, Op, create_body, digest_id, i32, multi_body, set_data_body
+from tests.system.lib.frames import OPEN, Op, create_body, digest_id, i32, multi_body, path_watch, set_data_body
 from tests.system.lib.servers import thread_keys
 from tests.system.lib.wait import holds_for, wait_for
 from tests.system.lib.web import admin_keys
@@ -62,6 +62,15 @@ def undisturbed(ensemble):
         client.end()
 
 
+def limited_ensemble(cgroup, new_ensemble, config, **settings):
+    """The kernel limits the memory of each member."""
+    launches = [cgroup(LIMIT) for _ in range(3)]
+    ensemble = new_ensemble(config=SAMPLE_CONFIG | LONG_SESSIONS | config, **settings)
+    for member, launch in zip(ensemble.members.values(), launches, strict=True):
+        member.launch = launch
+    return ensemble
+
+
 def fill_disks(ensemble, disks):
     for disk in disks:
         fill(disk)
@@ -74,11 +83,9 @@ def fill_disks(ensemble, disks):
 @pytest.mark.ext4
 @pytest.mark.parametrize("shards", [None, 8])
 def test_each_limit_in_turn(cgroup, mount, new_ensemble, shards):
-    launches, disks = [cgroup(LIMIT) for _ in range(3)], [mount("ext4", 4096) for _ in range(3)]
-    config = SAMPLE_CONFIG | LONG_SESSIONS | (thread_keys(shards) if shards else {})
-    ensemble = new_ensemble(config=config, folders={number: f"{disk}/data" for number, disk in enumerate(disks, 1)})
-    for member, launch in zip(ensemble.members.values(), launches, strict=True):
-        member.launch = launch
+    disks = [mount("ext4", 4096) for _ in range(3)]
+    folders = {number: f"{disk}/data" for number, disk in enumerate(disks, 1)}
+    ensemble = limited_ensemble(cgroup, new_ensemble, thread_keys(shards) if shards else {}, folders=folders)
 
     def reach_memory_limit(message):
         leader = ensemble[ensemble.start()]
@@ -173,6 +180,55 @@ def test_the_children_that_fill_the_quota_can_be_listed_and_deleted(start_server
     assert len(client.children("/queue")) > 500_000
     delete_all(server, "/queue")
     assert Client(server).create("/again").err == OK
+
+
+def test_children_whose_list_is_too_large_can_be_deleted(start_server):
+    server = start_server(LONG_SESSIONS | {"zoo.memory": "256m", "zoo.memory.quota": "200m"})
+    with Client(server) as client:
+        client.create("/outer")
+        client.create("/outer/queue")
+        multi = multi_body([(Op.CREATE, create_body("/outer/queue/" + "n" * 800, b"", OPEN, SEQUENTIAL))] * 1000)
+        for _ in range(100):
+            assert not client.ask(Op.MULTI, multi).body.startswith(i32(-1))
+        assert client.create(f"/outer/queue/{'n' * 800}{7:010}/below").err == OK
+        assert client.ask(Op.GET_CHILDREN, path_watch("/outer/queue", False)).err == SYSTEM_ERROR
+    delete_all(server, "/outer")
+    assert Client(server).children("/") == ["zookeeper"]
+
+
+@full
+@pytest.mark.cgroups
+def test_stalled_lists_of_old_versions_kill_no_member(cgroup, new_ensemble):
+    """Children fill the quota. Each list takes 57 MiB, and keeps the large values that are overwritten meanwhile."""
+    ensemble = limited_ensemble(cgroup, new_ensemble, {})
+    client = Client(ensemble[ensemble.start()])
+    assert {client.create(path, VALUE).err for path in ["/queue", *(f"/{number}" for number in range(200))]} == {OK}
+    multi = multi_body([(Op.CREATE, create_body("/queue/" + "n" * 80, b"10.0.0.1", OPEN, SEQUENTIAL))] * 2000)
+    wait_for("a refusal", lambda: client.ask(Op.MULTI, multi).body.startswith(i32(-1)), 300, every=0)
+    stalled = [Client(member, receive_buffer=4096) for member in ensemble.members.values() for _ in range(5)]
+    for reader in stalled:
+        reader.push(Op.GET_CHILDREN, path_watch("/queue", False))
+    assert client.exists("/queue")["numChildren"] > 600_000
+    bodies = [set_data_body(f"/{number}", VALUE, -1) for number in range(200)]
+    assert {response.err for response in client.ask_all(Op.SET_DATA, bodies * 3, 20)} == {OK}
+    holds_for("all members run", lambda: all(member.alive() for member in ensemble.members.values()), 5)
+    assert max(member.memory("VmHWM") for member in ensemble.members.values()) < 0.99 * LIMIT / MIB
+
+
+@full
+@pytest.mark.cgroups
+def test_a_follower_catches_up_with_nearly_full_memory(cgroup, new_ensemble):
+    """Its clients' version of the tree keeps the values that it has missed the changes of."""
+    ensemble = limited_ensemble(cgroup, new_ensemble, {"zoo.memory.quota": "1g"})
+    leader = ensemble.start()
+    follower, client = leader % 3 + 1, Client(ensemble[leader])
+    grow(client, "/large")
+    bodies = [set_data_body(f"/large/n{number:010}", VALUE, -1) for number in range(300)]
+    for _ in range(3):
+        ensemble.pause(follower)
+        assert {response.err for response in client.ask_all(Op.SET_DATA, bodies, 8)} == {OK}
+        ensemble.resume(follower)
+        ensemble.wait_settled()
 
 
 @full
