@@ -41,7 +41,9 @@ fn a_bulk_load_survives_a_stall_of_all_followers_disks() {
     assert!(stalled(&world.servers[&3]) > 0);
     let (now, low) = (world.now(), MemoryReport { used: 500 << 20, limit: 512 << 20 });
     assert!(world.servers[&1].is_memory_check_due(), "the backlog takes memory although the log takes nothing");
-    world.servers.get_mut(&1).unwrap().report_memory(now, low);
+    let follower = world.servers.get_mut(&1).unwrap();
+    follower.member_mut().unwrap().0.options_mut().zab.queues = QueueLimits::of(low.limit as usize, 2 << 20);
+    follower.report_memory(now, low);
     world.space(2, u64::MAX / 2, false);
     assert!(world.servers[&2].published_version().znode("/300").is_some());
     assert_eq!(world.serving_states()[0], ServingState::Looking, "server 1 has no memory for its backlog");
