@@ -78,7 +78,7 @@ impl World {
         let now = own.clock.now(self.now);
         if let Err(error) = thread.archiver.step(&archive.store, source, now.instant, now.wall) {
             let is_possible = match error {
-                ArchiveError::Source(_) | ArchiveError::Unproven(_) => true,
+                ArchiveError::Source(_) | ArchiveError::Unproven(_) | ArchiveError::AwaitsWrite(_) => true,
                 ArchiveError::Foreign => !self.plan.interventions.is_empty(),
                 _ => false,
             };
