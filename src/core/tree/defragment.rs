@@ -38,6 +38,10 @@ pub(super) struct Defragmenter {
 }
 
 impl Defragmenter {
+    pub(super) const fn is_running(&self) -> bool {
+        self.pass.is_some()
+    }
+
     pub(super) fn note_size(&mut self, head: &View) {
         self.peak = self.peak.max(head.approximate_memory());
     }

@@ -15,7 +15,7 @@ use super::acl_table::{AclEntry, AclId, Interner};
 use super::defragment::{Defragmentation, Defragmenter};
 use super::digest::{History, ZxidDigest};
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
-use super::map::{AHEAD_MAX, Heap, HeapStats, Map, SharedBytes, SharedStr};
+use super::map::{AHEAD_MAX, Heap, HeapStats, Map, SharedBytes, SharedStr, keeping_spares, release_spares};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, STATS_NAME, StatsTrack, quota_subject, stats_path};
 use super::recent::{RecentChange, RecentChanges};
 use super::sort::sort_paths;
@@ -270,15 +270,24 @@ impl Tree {
         let version = Version::new(view, self.heap.freeze());
         if self.reclaims_to_skip > 0 {
             self.reclaims_to_skip -= 1;
-        } else {
+        } else if self.defragmenter.is_running() {
+            // New data must not move into the pages that are being emptied.
             self.reclaim(RECLAIM_MIN);
+        } else {
+            keeping_spares(|| self.free_unused(RECLAIM_MIN));
         }
         version
     }
 
     /// Frees unused nodes. Examines `nodes_min` of them, and more if there are many versions or newly replaced nodes.
     /// Returns true if no work remains. Call this regularly, because readers also release versions when nobody writes.
+    /// It also returns the blocks that were kept for the next writes.
     pub fn reclaim(&mut self, nodes_min: usize) -> bool {
+        release_spares();
+        self.free_unused(nodes_min)
+    }
+
+    fn free_unused(&mut self, nodes_min: usize) -> bool {
         let retired = self.heap.stats().retired_nodes.saturating_sub(self.retired_before);
         let is_all = self.heap.reclaim_some(nodes_min.saturating_add(2 * retired + self.heap.versions()));
         self.reclaims_to_skip = self.heap.versions() / VISITS_PER_VERSION;
@@ -803,6 +812,7 @@ impl Tree {
 impl Drop for Tree {
     /// Frees the tree. If versions are still held, the last of them does that.
     fn drop(&mut self) {
+        release_spares();
         let View { nodes, owners, containers, ttls, quotas, nearly_full, large, .. } = &mut self.head;
         let (mut nodes, mut owners, mut large) = (take(nodes), take(owners), take(large));
         let mut lists = [containers, ttls, quotas, nearly_full].map(take);

@@ -44,12 +44,14 @@ mod iter;
 mod node;
 mod part;
 mod shared;
+mod spare;
 #[cfg(test)]
 mod tests;
 
 use std::marker::PhantomData;
 use std::ptr::NonNull;
 
+pub(super) use self::spare::{keeping_spares, release_spares};
 pub use ahead::AHEAD_MAX;
 pub(crate) use bulk::Leaves;
 pub(super) use cache::prefetch_value;

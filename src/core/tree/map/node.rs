@@ -23,7 +23,7 @@
 //! AArch64. A program can ask mmap for higher addresses, but allocators do not. [`Slot::new`] checks the address of
 //! every node.
 
-use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::alloc::Layout;
 use std::marker::PhantomData;
 use std::ptr::{self, NonNull};
 
@@ -31,6 +31,7 @@ use super::Entry;
 use super::cache::prefetch;
 use super::fanout::FANOUT;
 use super::part::Part;
+use super::spare::{allocate, free};
 
 const FANOUT_BITS: u32 = FANOUT.trailing_zeros();
 /// The maximum number of branch levels. Each level uses some bits of a key's hash to select a child, and all levels
@@ -182,13 +183,6 @@ impl Slot {
         // SAFETY: a leaf's slot holds the non-null address of a node, and masking recovers that address.
         unsafe { NonNull::new_unchecked(self.0.map_addr(|address| address & ADDRESS_MASK)) }.cast()
     }
-}
-
-#[inline(always)]
-fn allocate(layout: Layout) -> NonNull<u8> {
-    assert!(layout.size() > 0, "a node begins with its version");
-    // SAFETY: the size is not zero.
-    NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 
 /// An inner node of the trie. Four bits of a key's hash select one of its 16 child slots.
@@ -472,7 +466,7 @@ impl Node {
             if let Some(drop) = self.kind.drop {
                 drop(address);
             }
-            dealloc(address.as_ptr(), layout);
+            free(address, layout);
         }
     }
 }

@@ -13,7 +13,7 @@
 //!                                                        | count: u32 | 255 | length: u32 | the text |
 //! ```
 
-use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
+use std::alloc::Layout;
 use std::fmt;
 use std::mem::ManuallyDrop;
 use std::ops::Deref;
@@ -22,6 +22,7 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicU32, Ordering, fence};
 
 use super::cache::prefetch;
+use super::spare::{allocate, free};
 
 /// The reference count of a block.
 type Count = AtomicU32;
@@ -57,9 +58,7 @@ impl SharedBytes {
         if len == 0 {
             return Self { bytes: NonNull::dangling(), len };
         }
-        let layout = Self::layout(len);
-        // SAFETY: the size is not zero, because the layout includes the reference count.
-        let block = NonNull::new(unsafe { alloc(layout) }).unwrap_or_else(|| handle_alloc_error(layout));
+        let block = allocate(Self::layout(len));
         // SAFETY: the new block is aligned for `Count`, and is large enough for one `Count` plus `len` bytes.
         unsafe {
             block.cast::<Count>().write(Count::new(1));
@@ -142,7 +141,7 @@ impl Drop for SharedBytes {
         if self.count().is_some_and(|count| count.fetch_sub(1, Ordering::Release) == 1) {
             fence(Ordering::Acquire);
             // SAFETY: the block was allocated with this layout, and this is its last owner.
-            unsafe { dealloc(self.bytes.sub(COUNT_LEN).as_ptr(), Self::layout(self.len)) };
+            unsafe { free(self.bytes.sub(COUNT_LEN), Self::layout(self.len)) };
         }
     }
 }
