@@ -12,7 +12,7 @@
 //! The rules are looser with `forceSync=no`. Frames are then acknowledged before they are durable, and they carry
 //! [`FLAG_UNSYNCED`]. A power failure may lose any of these frames, not only the last one. So a frame with an unwritten
 //! sector counts as a torn tail even if more unsynced frames follow it. The number of lost bytes is reported.
-//! [`super::unsynced`] extends that rule to the last two segments.
+//! `unsynced.rs` extends that rule to the last two segments.
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
