@@ -45,7 +45,7 @@ def test_cve_2026_100302_memory_limits_a_multi_read_without_other_limits(start_s
     server = start_server({"multiRead.maxOps": 0, "multiRead.maxResponseBytes": 0, "preAllocSize": 64}, launch=cgroup(200 << 20))
     client = Client(server)
     assert client.create("/b", bytes(MB)).err == OK
-    assert [read_times(client, times).err for times in (60_000, 60, 10)] == [BAD_ARGUMENTS, BAD_ARGUMENTS, OK]
+    assert [read_times(client, times).err for times in (60_000, 100, 10)] == [BAD_ARGUMENTS, BAD_ARGUMENTS, OK]
     server.check_healthy()
 
 

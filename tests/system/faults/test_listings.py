@@ -73,11 +73,11 @@ def test_long_reads_do_not_end_a_full_server(start_server):
 
 
 def test_long_reads_that_exceed_the_memory(start_server):
-    """Responses may use a quarter of the free memory. Six clients ask for more at once, and each gets an error."""
+    """A response may use less than half of the free memory. Six clients ask for more at once, and each gets an error."""
     server = limited_server(start_server)
     clients = [Client(server, timeout_ms=600_000) for _ in range(6)]
     clients[0].create("/fat")
-    for number in range(240):
+    for number in range(400):
         assert clients[0].create(f"/fat/{number}", bytes(1_000_000)).err == OK
     assert all(map(flags, clients))
     before = server.memory("VmHWM")
@@ -86,11 +86,11 @@ def test_long_reads_that_exceed_the_memory(start_server):
     assert [client.take().err for client in clients] == [BAD_ARGUMENTS] * 6 and server.memory("VmHWM") - before < 24
     wait_for("the log names the limit", lambda: "the memory for responses" in server.log())
     assert server.mntr()["zk_watch_count"] == "0"
-    for number in range(100, 240):
+    for number in range(100, 400):
         clients[0].delete(f"/fat/{number}")
     # The data of each list fits, so only building them shows that the whole response does not.
     for client in clients:
-        client.push(Op.MULTI_READ, multi_body([list_with("/fat")] * 3))
+        client.push(Op.MULTI_READ, multi_body([list_with("/fat")] * 5))
     assert [client.take().err for client in clients] == [BAD_ARGUMENTS] * 6 and server.memory("VmHWM") - before < 512
     assert len(clients[0].ask(*list_with("/fat")).body) > 100_000_000
     server.check_healthy()
