@@ -1,7 +1,7 @@
 //! Keeps track of log space. The log guarantees space in advance, so an append never fails for lack of space.
 //!
-//! The exception is a record above [`USUAL_RECORD_LEN`], which needs a raised `jute.maxbuffer`. Space for it would be
-//! reserved in vain nearly all the time. So the pipeline refuses it unless the volume has room, and the log allocates
+//! The exception is a record above [`USUAL_RECORD_LEN`], which needs a raised `jute.maxbuffer`. Space that is reserved for it
+//! would almost never be used. So the pipeline refuses it unless the volume has room, and the log allocates
 //! a segment when it arrives.
 
 use crate::pipeline::TXN_OVERHEAD_BYTES;

@@ -3,8 +3,8 @@
 //! A snapshot is a file named `snapshot.<zxid, 16 hex digits>`. It starts with a header frame, continues with record
 //! frames, and ends with a footer frame. Each frame consists of whole 4 KiB blocks.
 //!
-//! The file is first written with the suffix `.tmp`. It is renamed only after it has been synced, read back and
-//! verified. So a file with its final name is complete, and any error in it is corruption.
+//! The file is first written with the suffix `.tmp`. It is renamed only after it has been synced. The scrub checks it
+//! later. So a file with its final name is complete, and any error in it is corruption.
 //!
 //! ```text
 //! offset size
