@@ -426,8 +426,10 @@ def test_gap_in_apaches_log(ensemble, load):
     ensemble.replace(1, "zoo", keeps_data=True)
     alarms = justified_alarms(apache)
     back(ensemble, load, 1)
-    assert alarms and events(ensemble[1], INCOMPLETE)
-    wait_event(ensemble[1], "vote now counts")
+    # Debian's release must leave the gap. If another release's thread survives, there is nothing to report.
+    if alarms or "ZOO_APACHE_CP" not in os.environ:
+        assert alarms and events(ensemble[1], INCOMPLETE)
+        wait_event(ensemble[1], "vote now counts")
     check_no_alarm([ensemble[1]], *ELECTION, "snapshotSizeFactor", *alarms)
 
 

@@ -190,6 +190,8 @@ def _compare_digests(members, clients, due):
     if _newest(clients) != zxid:
         raise Moving("something was written meanwhile")
     for member in members:
+        if member.kind == "apache" and member.ask("srvr").startswith("Zookeeper version: 3.5."):
+            continue  # Digests came with 3.6.
         lines = four_letters(member.host, member.port, b"hash").decode().split("\n")
         kept = dict(line.split(": ") for line in lines if ": " in line)
         found = kept.get(f"{zxid:x}")

@@ -396,6 +396,9 @@ class Member(Server):
         self.paused = self.vanished = False
         self.keys.update({"dataDir": self.data_folder, "clientPort": self.port, "clientPortAddress": self.host})
         self.keys.update(CONFIG)
+        if self.kind == "apache":
+            # Since 3.9, Apache writes its padding into the records of a batch that is longer than this, and corrupts them.
+            self.keys["preAllocSize"] = 16 << 10
         self.keys.update(ensemble.config)
         if identity in ensemble.observers:
             self.keys["peerType"] = "observer"
