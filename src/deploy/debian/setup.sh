@@ -24,6 +24,6 @@ is_apache_in_use() {
 may_enable_service() {
     is_apache_in_use || return 0
     echo "zoo-server.service stays disabled, because this machine has another ZooKeeper server or its data."
-    echo "To take over, see /usr/share/doc/zoo-server/guide/operate/migrate-packages.md."
+    echo "To take over, see /usr/share/doc/zoo-server/guide/operate/migrate.md."
     return 1
 }

@@ -75,7 +75,7 @@ def test_from_bitnami(node, count, has_log_volume):
         release.helm("install", "zk", chart, "--wait")
         write_more(release)
         heading = "Move from Bitnami's chart"
-        values = [node.box.write(f"{release.namespace}/guide.yaml", *blocks("operate/migrate-packages.md", heading, "yaml"))]
+        values = [node.box.write(f"{release.namespace}/guide.yaml", *blocks("operate/migrate.md", heading, "yaml"))]
         if has_log_volume:
             release.helm("uninstall", "zk", "--wait")
             with pytest.raises(Failed, match="persistence.logSize: set it"):
@@ -86,10 +86,10 @@ def test_from_bitnami(node, count, has_log_volume):
             release.upgrade(count, *options)
             release.settle(count)
             return
-        follow(release, "operate/migrate-packages.md", heading, values=values)
+        follow(release, "operate/migrate.md", heading, values=values)
         release.settle(count)
 
-        follow(release, "operate/migrate-packages.md", "Go back to Bitnami's chart")
+        follow(release, "operate/migrate.md", "Go back to Bitnami's chart")
         release.helm("install", "zk", chart, "--wait")
         write_more(release)
         expected = {name for _, name in list(release.acknowledged)}

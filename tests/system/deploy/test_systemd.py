@@ -149,7 +149,7 @@ def test_ensemble_member(m):
 
 def guide_commands(task):
     """The commands below the heading of the migration guide that starts with `task`."""
-    guide = read(f"{ROOT}/src/guide/operate/migrate-packages.md")
+    guide = read(f"{ROOT}/src/guide/operate/migrate.md")
     return re.search(rf"(?s)## {task}.*?```console\n(.*?)```", guide)[1].replace("$ sudo ", "")
 
 

@@ -196,8 +196,8 @@ def test_an_ensemble_writes_five_times_its_volumes(new_ensemble, mount, megabyte
 
 
 def planned_bytes(row):
-    """The last cell of this row of the plan in "Disk space"."""
-    guide = Path(ROOT, "src/guide/operate/disk.md").read_text()
+    """The last cell of this row of the plan in "Sizing"."""
+    guide = Path(ROOT, "src/guide/operate/sizing.md").read_text()
     return float(re.search(rf"^\| {re.escape(row)} \|.* ([\d.]+) GB \|$", guide, re.MULTILINE)[1]) * 1e9
 
 

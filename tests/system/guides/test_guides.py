@@ -71,14 +71,10 @@ NOT_HERE = {
     "operate/docker.md",
     "operate/kubernetes-backup.md",
     "operate/kubernetes.md",
-    "operate/migrate-packages.md",
     "operate/migrate.md",
     "start/install.md",
-    # These have their own modules.
-    "operate/secure-ensemble.md",
+    # This has its own module.
     "start/tutorial.md",
-    # Its examples run before other pages.
-    "operate/rehearse.md",
 }
 TEXTS = {"README.md": read("README.md")} | {
     name: with_example(page)

@@ -1,4 +1,4 @@
-"""Follows "Secure an ensemble" in the guide, and then uses and attacks the result."""
+"""Follows "Turn on TLS" in the guide, and then uses and attacks the result."""
 
 import re
 
@@ -10,7 +10,9 @@ from tests.system.guides.test_guides import read, run_examples
 
 pytestmark = [pytest.mark.curl, pytest.mark.openssl, pytest.mark.xdist_group("default_ports")]
 
-STEPS = read("src/guide/operate/secure-ensemble.md")
+PAGE = read("src/guide/operate/tls.md")
+# The attack needs the first CA, with its revoked certificate. test_guides.py runs the whole page.
+STEPS = PAGE[: PAGE.index("\n## Replace the CA\n")]
 
 # Asks each member for its data as an unlisted observer, and sends it a vote. Only a member's certificate gets an answer.
 ATTACK = """
@@ -77,6 +79,43 @@ KEEPS_OLD_KEY = STEPS.replace("zoo-server certs zk1 zk2 zk3", "cp members/zk1/me
 
 def test_every_command_works_after_the_guide_and_no_client_joins(tmp_path):
     run_examples(KEEPS_OLD_KEY + AFTERWARDS, tmp_path)
+
+
+def below(heading, language):
+    """The first block of this language below the heading."""
+    return re.search(rf"(?ms)^## {heading}$.*?^```{language}\n(.*?)^```$", PAGE)[1]
+
+
+def test_the_lines_for_real_machines_work(tmp_path):
+    """The page's example has its own paths. These are the lines that an operator copies, on a member and on a standalone server."""
+    members = below("TLS between servers", "properties")
+    clients = below("Enable TLS for clients", "properties") + below("HTTPS on the admin port", "properties")
+    run_examples(
+        f"""
+```sh
+{below("Create certificates", "sh")}
+diff members/zoo.cfg - <<END
+{members}END
+cp -r clients/server client-tls
+cat >standalone.cfg <<END
+dataDir=standalone
+{clients.replace("/etc/zookeeper", "$PWD")}END
+zoo-server run standalone.cfg &
+zoo-server shell --server localhost:2281 --cacert clients/alice/ca.pem --cert clients/alice/member.pem --wait-for-connection whoami >id
+grep -w CN=alice id
+zoo-server certs 127.0.0.1 zk2.example.com zk3.example.com,10.0.0.3 --install-dir "$PWD/tls"
+cp -r certs/127.0.0.1 tls
+mkdir data && echo 1 >data/myid
+printf '%s\\n' dataDir=data initLimit=10 syncLimit=5 server.1=127.0.0.1:2888:3888 >zoo.cfg
+printf '%s\\n' server.2=zk2.example.com:2888:3888 server.3=zk3.example.com:2888:3888 >>zoo.cfg
+cat certs/zoo.cfg - >>zoo.cfg <<END
+{clients.replace("/etc/zookeeper", "$PWD")}END
+zoo-server run zoo.cfg --check  # prints: valid
+zoo-server run zoo.cfg --check | {{ ! grep unprotected; }}
+```
+""",
+        tmp_path,
+    )
 
 
 @pytest.mark.full

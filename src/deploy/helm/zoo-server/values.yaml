@@ -1,4 +1,4 @@
-# See "Kubernetes" and "The Helm chart" in the guide.
+# See "Kubernetes" in the guide.
 
 # The number of voters. Change it with `helm upgrade`: `kubectl scale` changes the pods, but not the voters.
 replicaCount: 3

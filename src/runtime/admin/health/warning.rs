@@ -171,7 +171,7 @@ impl Warning {
             Self::CertificateExpiring => (
                 "certificate_expiring",
                 "a certificate or its CA expires soon",
-                "Renew it as the guide to certificates describes.",
+                "Renew it as the TLS guide describes.",
             ),
             Self::RevocationListExpiring => (
                 "revocation_list_expiring",

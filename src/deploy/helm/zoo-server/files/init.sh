@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Prepares a pod before its server starts. guide/operate/helm.md explains why these steps never create two leaders.
+# Prepares a pod before its server starts. guide/operate/kubernetes.md explains why these steps never create two leaders.
 #
 # The voters are stored on the volumes, in zoo.cfg.dynamic.VERSION. Only the first such file is written here.
 id=$((${POD_NAME##*-} + 1))
