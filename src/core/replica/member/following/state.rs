@@ -628,17 +628,9 @@ impl Following {
     fn apply_committed(&mut self, cx: &mut Context<'_>, through: Zxid) -> Step {
         cx.apply_log();
         while let Some(oldest) = self.pending.front().filter(|oldest| oldest.first() <= through).cloned() {
+            let (tried, result) = self.apply_until_failure(cx, &oldest, through);
             // After a failure, the records that were not tried must still be pending.
-            let (mut records, mut tried) = (oldest.records().take_while(|(zxid, _)| *zxid <= through), (0, through));
-            let mut result = Ok(());
-            while let (Ok(()), ahead, Some((zxid, record))) = (&result, records.clone(), records.next()) {
-                if tried.0 % AHEAD_MAX == 0 {
-                    cx.common.pipeline().view().prefetch_records(ahead.map(|(_, record)| record));
-                }
-                tried = (tried.0 + 1, zxid);
-                result = self.apply(cx, zxid, record);
-            }
-            let applied = self.pending.pop_through(tried.1).expect("the first record was tried");
+            let applied = self.pending.pop_through(tried).expect("the first record was tried");
             if self.is_serving() {
                 let now = cx.common.now().wall;
                 by_creation_time(&applied)
@@ -648,6 +640,20 @@ impl Following {
             result?;
         }
         Ok(())
+    }
+
+    /// Applies the records up to `through`. Also returns the last zxid that it tried, or `through`.
+    fn apply_until_failure(&mut self, cx: &mut Context<'_>, proposals: &Proposals, through: Zxid) -> (Zxid, Step) {
+        let mut records = proposals.records().take_while(|(zxid, _)| *zxid <= through);
+        while records.clone().next().is_some() {
+            cx.common.pipeline().view().prefetch_records(records.clone().map(|(_, record)| record));
+            for (zxid, record) in records.by_ref().take(AHEAD_MAX) {
+                if let Err(step_down) = self.apply(cx, zxid, record) {
+                    return (zxid, Err(step_down));
+                }
+            }
+        }
+        (through, Ok(()))
     }
 
     fn apply(&mut self, cx: &mut Context<'_>, zxid: Zxid, record: &[u8]) -> Step {
