@@ -24,6 +24,9 @@ use crate::store::Location;
 /// The last millisecond of the year 9999. RFC 3339 has no later time.
 const TIME_MAX: i64 = 253_402_300_799_999;
 
+/// A tree frees its replaced parts after this many transactions.
+pub(super) const BATCH_LEN: u32 = 1024;
+
 /// The state to take from an archive. The default is the newest.
 #[derive(Args, Clone, Debug)]
 pub(in crate::cli) struct TargetArgs {

@@ -7,6 +7,7 @@ mod history;
 mod inspect;
 mod prune;
 mod restore;
+mod server_files;
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! What the archive shows of the time after the target.
+//! What the log shows of the time after the target.
 
 use std::collections::HashMap;
 
@@ -53,13 +53,18 @@ impl<'a> Later<'a> {
         for from in spans.filter_map(|span| span.from) {
             timeline.records(store, from.zxid.max(archived.zxid()), &mut |zxid: Zxid, payload| {
                 line.show(|| format!("looking for later sequence numbers: at {zxid} of {}", timeline.end().zxid));
-                if let Ok(record) = TxnRecord::decode(payload) {
-                    operations(&record).for_each(|(_, txn)| self.add(archived, top, zxid, txn));
-                }
+                self.add_record(archived, top, zxid, payload);
                 true
             })?;
         }
         Ok(())
+    }
+
+    /// Notes the next record after `archived`.
+    pub(super) fn add_record(&mut self, archived: &'a View, top: &str, zxid: Zxid, payload: &[u8]) {
+        if let Ok(record) = TxnRecord::decode(payload) {
+            operations(&record).for_each(|(_, txn)| self.add(archived, top, zxid, txn));
+        }
     }
 
     fn add(&mut self, archived: &'a View, top: &str, zxid: Zxid, txn: &Txn<'_>) {

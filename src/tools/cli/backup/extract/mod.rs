@@ -1,4 +1,4 @@
-//! `zoo-server backup extract`: brings a subtree from an archive back into a running ensemble.
+//! `zoo-server backup extract`: brings a subtree from an archive or from a server's files back into a running ensemble.
 //!
 //! The command is an ordinary client, so ACLs, quotas and watches apply, and Apache's servers work too. It first compares
 //! the archived subtree with the live one, and then writes the difference (`common::copy`). It deletes nothing. So a
@@ -8,19 +8,23 @@ mod later;
 mod source;
 
 use clap::Args;
+use zoo_core::ids::Zxid;
 use zoo_core::storage::validate::validate;
 use zoo_core::tree::View;
 use zoo_core::wire::path;
+use zoo_core::wire::txn::TxnRecord;
 use zoo_runtime::client::{Client, Error, ErrorCode};
 
 use self::later::{Later, Mistake};
 use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
+use super::server_files::{self, Folders};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::copy::{self, Conflict, Plan};
 use crate::common::logging::{print_error, print_text};
+use crate::common::progress::ProgressLine;
 use crate::common::units::counted;
 use crate::store::Location;
 
@@ -39,9 +43,10 @@ With a chroot, as in --server zk1:2181/copy, the subtree goes below that znode.
 
 Examples:
   zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --server zk1:2181 --dry-run
+  zoo-server backup extract /etc/zookeeper/zoo.cfg /app --to-zxid 0x3000001a2 --server zk1:2181
   zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --server zk1:2181")]
 pub(in crate::cli) struct ExtractArgs {
-    /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://.
+    /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://. Or a server's dataDir or zoo.cfg; that server may be running.
     #[arg(value_name = "STORE")]
     store: Location,
 
@@ -85,17 +90,55 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
         return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&servers), Some("create it first")));
     }
-    extract(args, &client)
+    match Folders::at(&args.store, args.target.timeline)? {
+        Some(folders) => from_files(&folders, args, &client),
+        None => from_archive(args, &client),
+    }
 }
 
-fn extract(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+fn from_archive(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
     let loaded = common::load(&args.store, &args.target, common::tree_options())?;
     let archived = loaded.tree.view();
-    let advice = "choose another target; nothing was changed";
-    validate(archived).map_err(|error| Failure::new(EXIT_FAILED, error, Some(&args.store), Some(advice)))?;
-    check_exists(archived, args)?;
+    check_state(archived, args)?;
     let later = Later::read(&*args.store.open(), loaded.timeline, archived, &args.path);
-    let later = later.map_err(|error| common::failure(&args.store, &error))?;
+    extract(archived, &later.map_err(|error| common::failure(&args.store, &error))?, args, client)
+}
+
+fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+    let advice = "`zoo-server backup history` prints that option for each change";
+    let unnamed =
+        || Failure::new(EXIT_CONFIG, "a state in a server's files needs --to-zxid", Some(&args.store), Some(advice));
+    let (target, unreadable) =
+        (args.target.to_zxid.ok_or_else(unnamed)?, |error| server_files::failure(&args.store, &error));
+    let mut files = folders.open(true).map_err(unreadable)?;
+    let mut tree = files.oldest_tree().map_err(unreadable)?;
+    let (first, mut line) = (tree.view().zxid(), ProgressLine::new());
+    let mut reached = first;
+    let replay = |zxid: Zxid, payload: &[u8]| {
+        line.show(|| format!("replaying: at {zxid}"));
+        if let Some(Ok(record)) = (zxid <= target).then(|| TxnRecord::decode(payload)) {
+            tree.apply(&record.header, &record.txn, &mut Vec::new());
+            if zxid.counter().is_multiple_of(common::BATCH_LEN) {
+                tree.create_version();
+            }
+            reached = zxid;
+        }
+    };
+    let last = files.records(first, replay).map_err(unreadable)?;
+    if reached != target {
+        let problem = format!("the server's files have no state at {target}; they reach from {first} to {last}");
+        let advice = "check the zxid. If a purge has removed that state, try another member's files, or an archive";
+        return Err(Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice)));
+    }
+    let (archived, mut later) = (tree.view(), Later::default());
+    check_state(archived, args)?;
+    files.records(target, |zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(unreadable)?;
+    // The files of a long extraction would keep their disk space.
+    drop(files);
+    extract(archived, &later, args, client)
+}
+
+fn extract(archived: &View, later: &Later<'_>, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
     let reset = match later.mistake {
         _ if args.only_missing => Reset::Skip,
         _ if args.overwrite => Reset::All,
@@ -103,7 +146,7 @@ fn extract(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
         Some(Mistake::Deletion) => Reset::Nothing,
         Some(Mistake::Update) | None => Reset::Originals,
     };
-    let source = Source { archived, later: &later, top: &args.path, reset };
+    let source = Source { archived, later, top: &args.path, reset };
     let (wanted, ephemerals) = source.znodes();
     let plan = copy::plan(client, wanted.into_iter(), |it, live, conflict| source.decide(it.path, live, conflict));
     let plan = plan.map_err(|error| failed(&error, args))?;
@@ -144,7 +187,10 @@ fn summary(plan: &Plan<'_>, ephemerals: usize, later: usize) -> String {
     )
 }
 
-fn check_exists(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
+/// Checks that the state is consistent, and has the subtree.
+fn check_state(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
+    let advice = "choose another target; nothing was changed";
+    validate(archived).map_err(|error| Failure::new(EXIT_FAILED, error, Some(&args.store), Some(advice)))?;
     let (problem, advice) = match archived.znode(&args.path) {
         Some(znode) if !znode.is_ephemeral() => return Ok(()),
         Some(_) => ("is ephemeral", "only its client can create it again"),

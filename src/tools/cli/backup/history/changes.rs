@@ -13,7 +13,7 @@ use zoo_core::tree::{Tree, View};
 use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use super::lifetimes::{Action, Cause, Lifetimes};
-use crate::cli::backup::common::{operations, utc};
+use crate::cli::backup::common::{BATCH_LEN, operations, utc};
 use crate::cli::describe;
 use crate::common::copy::is_within;
 use crate::common::logging::{print_error, print_text};
@@ -21,9 +21,6 @@ use crate::common::progress::ProgressLine;
 
 /// A longer pause ends a run.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
-
-/// The tree frees its replaced parts after this many transactions.
-const BATCH_LEN: u32 = 1024;
 
 const ABSENT: &str = "absent";
 

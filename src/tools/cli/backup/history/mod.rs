@@ -3,28 +3,20 @@
 mod changes;
 mod lifetimes;
 
-use std::path::{Path, PathBuf};
-
 use clap::Args;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, Span, Stamp, Store, Target, Timeline};
-use zoo_core::storage::log::LogIndex;
-use zoo_core::storage::{StorageError, dump, later, recovery};
+use zoo_core::storage::{StorageError, recovery};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
 use zoo_core::wire::path;
-use zoo_runtime::datadir::has_data;
 use zoo_runtime::os::clock;
-use zoo_runtime::os::fs::live_folder::LiveFolder;
-use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
 use self::changes::Changes;
 use super::common::{self, failure, parse_time, stamp_text};
-use crate::cli::advice::LATER;
-use crate::cli::configure::{ConfigArgs, configured};
+use super::server_files::{self, Folders};
+use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
-use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
-use crate::config;
 use crate::store::Location;
 
 /// How far back the command looks by default, in milliseconds.
@@ -63,30 +55,10 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     path::validate(&args.path).map_err(|error| {
         Failure::new(EXIT_CONFIG, format!("{}: {error}", args.path), None, Some("name a znode, such as /app"))
     })?;
-    match server_folders(&args.store)? {
-        Some(_) if args.timeline.is_some() => {
-            Err(Failure::new(EXIT_CONFIG, "only an archive has timelines", Some(&args.store), Some("omit --timeline")))
-        }
-        Some([snapshots, log]) => of_server(&snapshots, &log, args).map_err(|problem| {
-            let advice = match problem {
-                StorageError::Later { .. } => LATER,
-                _ => "if the server has a dataLogDir, name its zoo.cfg; `zoo-server log verify` shows any damage",
-            };
-            Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice))
-        }),
+    match Folders::at(&args.store, args.timeline)? {
+        Some(folders) => of_server(&folders, args).map_err(|error| server_files::failure(&args.store, &error)),
         None => of_archive(&*args.store.open(), args).map_err(|error| failure(&args.store, &error)),
     }
-}
-
-/// The folders of the snapshots and of the log, unless `location` is an archive.
-fn server_folders(location: &Location) -> Result<Option<[PathBuf; 2]>, Failure> {
-    let Location::Folder(path) = location else { return Ok(None) };
-    if path.is_file() {
-        let (_, options) = configured(&ConfigArgs { file: path.clone(), settings: Vec::new() })?;
-        return Ok(Some([options.snapshot_folder, options.log_folder]));
-    }
-    let found = [config::folder(path), path.clone()].into_iter().find(|it| has_data(it));
-    Ok(found.map(|folder| [folder.clone(), folder]))
 }
 
 fn recovery_options() -> recovery::Options {
@@ -193,11 +165,10 @@ impl<'a> Search<'a> {
     }
 }
 
-fn of_server(snapshots: &Path, log: &Path, args: &HistoryArgs) -> Result<(), StorageError> {
-    [snapshots, log].into_iter().try_for_each(|folder| later::refuse(&mut ReadOnlyFolder::uncached(folder)))?;
-    let (mut changes, mut reach) = search_files(snapshots, log, args, args.values)?;
+fn of_server(folders: &Folders, args: &HistoryArgs) -> Result<(), StorageError> {
+    let (mut changes, mut reach) = search_files(folders, args, args.values)?;
     if changes.needs_tree() {
-        match search_files(snapshots, log, args, true) {
+        match search_files(folders, args, true) {
             Ok(found) => (changes, reach) = found,
             Err(error) => reach += &format!("; {error}"),
         }
@@ -208,46 +179,17 @@ fn of_server(snapshots: &Path, log: &Path, args: &HistoryArgs) -> Result<(), Sto
 
 /// Also returns how far the files reach, as a clause.
 fn search_files<'a>(
-    snapshots: &Path,
-    log: &Path,
+    folders: &Folders,
     args: &'a HistoryArgs,
     with_tree: bool,
 ) -> Result<(Changes<'a>, String), StorageError> {
-    // The snapshots come first, so that the log reaches all of them. A second view of one folder would come too late: a
-    // busy server purges while the first one copies the end of the log.
-    let mut apart = (with_tree && snapshots != log).then(|| LiveFolder::open(snapshots)).transpose()?;
-    let log = &mut LiveFolder::open(log)?;
-    let index = LogIndex::read(log)?;
-    let reach = index.reaches_back_to().ok_or_else(|| missing("the log", "this folder has no segment"))?;
-    let tree = with_tree.then(|| oldest_tree(apart.as_mut().unwrap_or(log), reach)).transpose()?;
-    let from = tree.as_ref().filter(|_| args.values).map_or(reach, |tree| tree.view().zxid());
+    let mut files = folders.open(with_tree)?;
+    let tree = with_tree.then(|| files.oldest_tree()).transpose()?;
+    let from = tree.as_ref().filter(|_| args.values).map_or(files.reach, |tree| tree.view().zxid());
     let mut changes = Changes::new(&args.path, args.since, args.values);
     changes.begin(from, tree);
-    let mut replay = index.replay(from)?;
-    while let Some(piece) = replay.next_piece(log)? {
-        piece.records().for_each(|record| changes.add(record.zxid, record.payload));
-    }
-    let last = replay.finish(log)?.0.end.zxid;
+    let last = files.records(from, |zxid, payload| changes.add(zxid, payload))?;
     let earlier =
         if from == Zxid::ZERO { "" } else { "; only an archive shows earlier changes, or what a restore has undone" };
     Ok((changes, format!("the server's files reach from {from} to {last}{earlier}")))
-}
-
-/// The oldest state from which a log continues that has every record after `reach`.
-fn oldest_tree(snapshots: &mut LiveFolder, reach: Zxid) -> Result<Tree, StorageError> {
-    if reach == Zxid::ZERO {
-        return Ok(Tree::new(common::tree_options()));
-    }
-    let mut found = Err(missing("a snapshot", "the log continues from none in this folder"));
-    for zxid in dump::snapshots(snapshots)?.into_iter().filter(|zxid| *zxid >= reach) {
-        found = recovery::load(snapshots, zxid, &recovery_options(), &mut common::progress());
-        if found.is_ok() {
-            break;
-        }
-    }
-    found.map(|(tree, _)| tree)
-}
-
-fn missing(file: &str, what: &str) -> StorageError {
-    StorageError::Missing { file: file.to_owned(), offset: 0, what: what.to_owned() }
 }
