@@ -83,14 +83,24 @@ impl Cloud {
             is_own && ["KEY", "KEY_BASE64", "SECRET", "TOKEN", "HEADER"].iter().any(|end| name.ends_with(end))
         };
         let values = variables::names().into_iter().filter(is_secret).filter_map(|name| variables::lossy(&name));
-        // A shorter value would also match ordinary words.
-        values.filter(|it| it.trim().len() >= 8).fold(text, |text, it| text.replace(it.trim(), "********"))
+        values.fold(text, |text, value| hide(&text, value.trim()))
     }
 
     const fn connector(self) -> Connector {
         // No object of an archive is longer.
         Connector { response_len_max: 1 << 30, prefix: self.prefix() }
     }
+}
+
+/// Hides `secret`. A shared access signature goes into the URL, where it may be in another order and encoding. So this also
+/// hides the runs of letters and digits of its signature, which no encoding changes.
+fn hide(text: &str, secret: &str) -> String {
+    let pairs = form_urlencoded::parse(secret.trim_start_matches('?').as_bytes());
+    let signature: String = pairs.filter(|(name, _)| name == "sig").map(|(_, value)| value).collect();
+    // Shorter ones would also match ordinary words.
+    let runs = signature.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|run| run.len() >= 5);
+    let parts = Some(secret).filter(|it| it.len() >= 8).into_iter().chain(runs);
+    parts.fold(text.to_owned(), |text, part| text.replace(part, "********"))
 }
 
 /// A variable that is set. It has no `Debug`, because the value may be a secret.
@@ -234,4 +244,21 @@ fn azure(container: &str, retry: &RetryConfig) -> Result<Arc<dyn ObjectStore>, S
         let builder = builder.with_container_name(container).with_retry(retry.clone());
         builder.with_http_connector(Cloud::Azure.connector()).build()
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_signature_is_hidden_in_every_encoding() {
+        let secret = "?sv=2022-11-02&sp=rwl&sig=Zm9vYmFy%2BYmF6cXV4%2FcXV1eDEy%3D";
+        for page in ["sig=Zm9vYmFy%2bYmF6cXV4%2fcXV1eDEy%3d&amp;sp=rwl", "sig: Zm9vYmFy+YmF6cXV4/cXV1eDEy=, sp=rwl"] {
+            let shown = hide(page, secret);
+            assert!(
+                ["Zm9v", "YmF6", "cXV1"].iter().all(|part| !shown.contains(part)) && shown.contains("sp=rwl"),
+                "{shown}"
+            );
+        }
+    }
 }
