@@ -1,6 +1,9 @@
-//! Lists the commands by topic in `zoo-server --help`. clap has only one heading for all of them.
+//! Arranges the help: the commands by topic, and for `-h` only what fits on one screen.
 
-use clap::Command;
+use clap::{Arg, Command};
+
+/// The options below a heading that `-h` shows. All others below a heading are only in `--help`.
+const COMMON: [&str; 7] = ["connections", "outstanding", "rate", "duration", "data", "keys", "json"];
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Serve", &["run", "dev", "transfer", "certs", "import", "export"]),
@@ -10,8 +13,30 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("Repair", &["log", "snapshot", "repair", "discard", "recover", "purge"]),
 ];
 
-/// Replaces the list of subcommands in the help.
-pub(super) fn grouped(command: Command) -> Command {
+/// Arranges the help of the program and of all its subcommands.
+pub(super) fn arranged(command: Command) -> Command {
+    grouped(shortened(command))
+}
+
+fn shortened(command: Command) -> Command {
+    let is_rare =
+        |arg: &Arg| arg.get_help_heading().is_some() && !arg.get_long().is_some_and(|long| COMMON.contains(&long));
+    let rest = if command.get_arguments().any(|arg| arg.get_long() == Some("tls")) {
+        "TLS, login and other options"
+    } else {
+        "all options"
+    };
+    let details = command.get_after_help().cloned().unwrap_or_default();
+    let examples = if details.to_string().contains("Example") { ", and examples" } else { "" };
+    command
+        .mut_args(|arg| if is_rare(&arg) { arg.hide_short_help(true) } else { arg })
+        .mut_subcommands(shortened)
+        .after_help(format!("--help shows {rest}{examples}."))
+        .after_long_help(details)
+}
+
+/// Replaces the list of subcommands, because clap has only one heading for all of them.
+fn grouped(command: Command) -> Command {
     let (header, literal) = (*command.get_styles().get_header(), *command.get_styles().get_literal());
     let mut template = "{about}\n\n{usage-heading} {usage}\n".to_owned();
     for (heading, names) in GROUPS {

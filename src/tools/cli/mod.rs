@@ -81,7 +81,7 @@ fn parse(fault_injection: FaultInjection) -> Cli {
             Cli::command().long_version(concat!(env!("CARGO_PKG_VERSION"), " (fault-injection)"))
         }
     };
-    let matches = shell::parse_with_zkcli(help::grouped(command), std::env::args_os());
+    let matches = shell::parse_with_zkcli(help::arranged(command), std::env::args_os());
     matches.and_then(|matches| checked(&matches)).unwrap_or_else(|error| {
         // clap quotes an invalid value.
         let text = error.to_string();

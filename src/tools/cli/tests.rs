@@ -125,11 +125,23 @@ fn paragraphs_have_no_manual_line_breaks() {
 
 #[test]
 fn the_help_lists_every_command_once() {
-    let text = help::grouped(Cli::command()).render_help().to_string();
+    let text = help::arranged(Cli::command()).render_help().to_string();
     let (list, _) = text.split_once("Options:").expect("the options follow the commands");
     assert!(list.lines().all(|line| line.len() <= 80), "{list}");
     for command in Cli::command().get_subcommands() {
         assert_eq!(list.matches(&format!("\n  {} ", command.get_name())).count(), 1, "{command}");
+    }
+}
+
+#[test]
+fn the_short_help_fits_on_a_screen() {
+    for (path, _) in commands() {
+        let help = |flag| {
+            let command = help::arranged(Cli::command()).term_width(100);
+            command.try_get_matches_from(path.split(' ').chain([flag])).unwrap_err().to_string()
+        };
+        assert!(help("-h").lines().count() <= 40, "{}", help("-h"));
+        assert!(help("--help").contains("--log-level") && !help("--help").contains("--help shows"), "{path}");
     }
 }
 

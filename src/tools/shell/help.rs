@@ -141,3 +141,8 @@ The server must be 3.6 or newer.
 pub(super) fn text(command: &str) -> Option<&'static str> {
     TEXTS.iter().find(|(name, _)| *name == command).map(|(_, text)| *text)
 }
+
+/// The names of all commands.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    TEXTS.iter().map(|(name, _)| *name)
+}

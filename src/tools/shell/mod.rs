@@ -255,8 +255,16 @@ impl Shell {
     }
 
     fn unknown(&self, name: &str) -> Failure {
-        self.screen.print_error(usage());
-        Failure::from(format!("Command not found {name}")).exit(EXIT_UNKNOWN)
+        if self.invocation.zkcli {
+            self.screen.print_error(usage());
+            return Failure::from(format!("Command not found {name}")).exit(EXIT_UNKNOWN);
+        }
+        let distance = |known: &str| strsim::osa_distance(&name.to_lowercase(), &known.to_lowercase());
+        let nearest =
+            help::names().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 1 + name.len() / 5);
+        let hint =
+            nearest.map_or_else(|| "`help` lists the commands.".to_owned(), |known| format!("Did you mean {known}?"));
+        Failure::from(format!("Command not found {name}. {hint}")).exit(EXIT_UNKNOWN)
     }
 
     fn show_history(&self) -> Answer {
