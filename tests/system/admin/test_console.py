@@ -137,12 +137,20 @@ def test_top(browser, new_ensemble):
     owner = connect(members[0])
     create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
     create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
+    assert owner.create("/empty", b"").err == OK
     clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
     with watched(browser, members[0]):
         browser.open(url(members[0], "#top"))
         browser.click("button", "1 min")
         for client, path in zip(clients, ("/private/inner/hidden", f"/{ATTACK}")):
             client.ask_all(Op.EXISTS, [path_watch(path, False)] * (3000 if client is clients[0] else 2000))
+        browser.wait_text("[aria-label=Clients] tbody tr:first-child", "ip:127.0.0.2")
+        assert len(browser.texts("main table")) == 1
+        shoot(browser, "top-clients")
+        browser.click("button", "Largest subtrees")
+        browser.wait_text("[aria-label='Largest subtrees'] td", "/private")
+        assert "/empty" not in browser.text("main") and "/zookeeper" not in browser.text("main")
+        browser.click("button", "Who does what")
         browser.wait_text("[aria-label='Who does what'] tr", ATTACK)
         browser.wait_text("[aria-label='Who does what'] tbody tr:first-child", "/private/inner/*")
         browser.wait_text(".notice", "missing: 3.")

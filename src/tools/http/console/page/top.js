@@ -29,7 +29,7 @@ const removeButton = ({ client }) =>
   button("Remove…", () => limitDialog("Remove this limit", client, "--remove", "A limit from zoo.cfg returns when the member restarts."));
 
 function topView() {
-  let [top, failure, user, sort, seconds] = [null, null, null, "requests", 10];
+  let [top, failure, user, sort, seconds, ranking] = [null, null, null, "requests", 10, "Clients"];
   const element = h("div.stack", null, empty("Loading…"));
   const { reload, refresh } = loader(async () => {
     user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : null));
@@ -49,12 +49,34 @@ function topView() {
   const clientColumns = () =>
     [CLIENT, top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, { title: "Action", cell: limitButton }].filter(Boolean);
 
-  function loadCard(title, columns, rows) {
+  function loadTable(columns, rows) {
     const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
     const share = { title: "Share", cell: (row) => h("div.usage", null, `${Math.round((100 * row[sort]) / top.total[sort])} %`, meter(row[sort] / top.total[sort])) };
     const heaviest = rows.filter((row) => row[sort] > top.total[sort] * SHARE_MIN).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
     const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share];
-    return card(title, null, table(title, all, heaviest), heaviest.length === 0 && empty("Nothing stands out."));
+    return [table(ranking, all, heaviest), heaviest.length === 0 && empty("Nothing stands out.")];
+  }
+
+  function subtreeTable() {
+    // A single znode without data is no subtree that anyone looks for.
+    const rows = top.subtrees.filter((row) => row.bytes > 0 || row.znodes > 1).filter((row) => !/^\/zookeeper(\/|$)/.test(row.path));
+    const columns = [PATH, { title: "Znodes", isNumber: true, cell: (row) => count(row.znodes) }, { title: "Data", isNumber: true, cell: (row) => size(row.bytes) }];
+    return [table(ranking, columns, rows), rows.length === 0 && empty("The tree has no data.")];
+  }
+
+  function rankingCard() {
+    const tables = {
+      "Clients": () => loadTable(clientColumns(), top.clients),
+      "Who does what": () => loadTable([CLIENT, OPERATION, PATH], top.details),
+      "Paths": () => loadTable([PATH], top.paths),
+      "Operations": () => loadTable([OPERATION], top.operations),
+      "Addresses": () => loadTable(clientColumns(), top.addresses),
+      "Largest subtrees": subtreeTable,
+    };
+    // Without logins, the clients are the addresses.
+    const isOffered = (name) => name !== "Addresses" || name === ranking || top.clients.some((row) => !row.client.startsWith("ip:"));
+    const names = Object.keys(tables).filter(isOffered).map((name) => [name, name]);
+    return h("section.card", null, h("header", null, choice("Ranking", names, ranking, (chosen) => ((ranking = chosen), render()))), tables[ranking]());
   }
 
   const limitsCard = () => card("Limits", null, table("Limits", [
@@ -80,12 +102,7 @@ function topView() {
       h("div.stack", { hidden: top.missing.length + top.limits.length + top.nearly_full.length === 0 },
         top.missing.length > 0 && h("p.notice", null, "The load of these servers is missing: ", servers(top.missing), ". Open their consoles, or use zoo-server top."),
         top.limits.length > 0 && limitsCard(), top.nearly_full.length > 0 && nearlyFullCard()),
-      loadCard("Clients", clientColumns(), top.clients),
-      loadCard("Who does what", [CLIENT, OPERATION, PATH], top.details),
-      loadCard("Paths", [PATH], top.paths), loadCard("Operations", [OPERATION], top.operations),
-      top.clients.some((row) => !row.client.startsWith("ip:")) && loadCard("Addresses", clientColumns(), top.addresses),
-      card("Largest subtrees", null, table("Largest subtrees", [PATH,
-        { title: "Znodes", isNumber: true, cell: (row) => count(row.znodes) }, { title: "Data", isNumber: true, cell: (row) => size(row.bytes) }], top.subtrees)),
+      rankingCard(),
       h("p.footnote", null, "The figures are estimates from samples. A path with /* stands for the rest below it."));
   }
   return { element, open: reload, update: refresh };
