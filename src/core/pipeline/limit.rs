@@ -1,18 +1,23 @@
 //! The limits on memory and on the length of a transaction. Also logs and counts the writes that exceed a limit.
 
-use super::Pipeline;
 use super::quota::Exceeded;
-use crate::ids::SessionId;
+use super::{Pipeline, Request};
 use crate::wire::error_code::ErrorCode;
 
 /// A limit that a write exceeds. All but a soft quota refuse the write.
 pub(super) enum Limit {
-    Memory,
+    /// A write to this path would add data.
+    Memory(String),
     /// The named part of the write is larger than `jute.maxbuffer` allows.
     Size(&'static str),
     /// The volume of the log has no room for a transaction of this many bytes.
     Disk(usize),
     Quota(Exceeded),
+}
+
+/// The beginning of a path, which can have a megabyte.
+fn shown(path: &str) -> &str {
+    &path[..path.floor_char_boundary(256)]
 }
 
 impl Pipeline {
@@ -65,36 +70,38 @@ impl Pipeline {
     }
 
     #[cold]
-    pub(super) fn report(&mut self, session: SessionId, limit: &Limit) {
+    pub(super) fn report(&mut self, request: &Request<'_>, limit: &Limit) {
+        // The identities of a forwarded request have the client's address too.
+        let address = request.identities.iter().find(|id| id.scheme == "ip");
+        let (session, client) = (request.session, address.map(|id| &*id.id));
         match limit {
-            Limit::Memory if self.is_at_quota() => tracing::error!(
+            Limit::Memory(path) if self.is_at_quota() => tracing::error!(
                 target: "storage",
-                %session, tree_bytes = self.view().approximate_memory(), quota_bytes = self.memory_quota,
+                %session, client, path = shown(path), tree_bytes = self.view().approximate_memory(), quota_bytes = self.memory_quota,
                 "the tree has reached its memory quota, refusing a write that adds data; delete znodes, or raise the \
                  memory limit or zoo.memory.quota"
             ),
-            Limit::Memory => tracing::error!(
+            Limit::Memory(path) => tracing::error!(
                 target: "storage",
-                %session, tree_bytes = self.view().approximate_memory(),
+                %session, client, path = shown(path), tree_bytes = self.view().approximate_memory(),
                 "memory is nearly full, refusing a write that adds data; delete znodes, or raise the memory limit"
             ),
             Limit::Size(part) => {
-                tracing::warn!(target: "client", %session, part, key = "jute.maxbuffer", "write is too large, refusing it");
+                tracing::warn!(target: "client", %session, client, part, key = "jute.maxbuffer", "write is too large, refusing it");
             }
             Limit::Disk(bytes) => tracing::error!(
                 target: "storage",
-                %session, bytes, "a write needs more than half of the free disk space, refusing it; free disk space"
+                %session, client, bytes, "a write needs more than half of the free disk space, refusing it; free disk space"
             ),
             Limit::Quota(Exceeded { subject, is_bytes, is_hard, usage, limit }) => {
-                // A path can have a megabyte.
-                let path = &subject[..subject.floor_char_boundary(256)];
+                let path = shown(subject);
                 let unit = if *is_bytes { "bytes" } else { "znodes" };
                 if !is_hard {
-                    return tracing::warn!(target: "client", %session, path, usage, limit, unit, "soft quota exceeded");
+                    return tracing::warn!(target: "client", %session, client, path, usage, limit, unit, "soft quota exceeded");
                 }
                 tracing::warn!(
                     target: "client",
-                    %session, path, usage, limit, unit, key = "enforceQuota", "hard quota exceeded, refusing the write"
+                    %session, client, path, usage, limit, unit, key = "enforceQuota", "hard quota exceeded, refusing the write"
                 );
                 if let Some(count) = self.quota_errors.of_path(subject.as_bytes()) {
                     *count += 1;

@@ -509,10 +509,10 @@ impl Pipeline {
             && *acl != AclList::OPEN
             && self.tree.grows_by_acl(path, acl)
         {
-            prepared = Err(NotPrepared::Refused(prep.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR)));
+            prepared = Err(NotPrepared::Refused(prep.refuse(Limit::Memory((**path).into()), ErrorCode::SYSTEM_ERROR)));
         }
         if let Some(limit) = prep.exceeded.take() {
-            self.report(request.session, &limit);
+            self.report(request, &limit);
         }
         let txn = match prepared {
             Ok(txn) => txn,
@@ -563,7 +563,7 @@ impl Pipeline {
         prep.refuses_growth = self.refuses_growth();
         let prepared = prep.multi(&ops, request.body.len());
         if let Some(limit) = prep.exceeded.take() {
-            self.report(request.session, &limit);
+            self.report(request, &limit);
         }
         let header = self.next_header(now, request.session, request.xid.0, OpCode::MULTI);
         let (mut subs, failed) = match prepared {
@@ -580,7 +580,7 @@ impl Pipeline {
             subs.resize_with(ops.len(), || error(ErrorCode::RUNTIME_INCONSISTENCY));
         }
         if let Some((limit, err)) = self.limit_for_len(subs.iter().map(|sub| 8 + sub.txn.encoded_len()).sum()) {
-            self.report(request.session, &limit);
+            self.report(request, &limit);
             return self.commit_error_and_reply(header, err, request.xid, sink);
         }
         let txn = Txn::Multi(subs);

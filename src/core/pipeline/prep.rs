@@ -394,7 +394,7 @@ impl<'p> Prep<'p> {
         }
         let len = data.map_or(0, <[u8]>::len);
         if self.refuses_growth && (count > 0 || len > len_before) {
-            return Err(self.refuse(Limit::Memory, ErrorCode::SYSTEM_ERROR));
+            return Err(self.refuse(Limit::Memory(path.to_owned()), ErrorCode::SYSTEM_ERROR));
         }
         if !self.options.enforce_quota {
             return Ok(());

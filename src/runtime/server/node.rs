@@ -271,12 +271,12 @@ fn build_replica(
     };
     replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.replayed);
     replica.report_memory(now, MemoryReport { used, limit });
-    warn_of_quota(&replica.condition(), limit);
+    warn_of_quota(&replica.condition());
     (replica, recovered.core)
 }
 
-/// Otherwise the operator would learn of these only from a refused write.
-fn warn_of_quota(condition: &Condition, limit_bytes: u64) {
+/// Otherwise the operator would learn of this only from a refused write.
+fn warn_of_quota(condition: &Condition) {
     let Condition { tree_bytes, memory_quota: quota_bytes, .. } = *condition;
     if tree_bytes >= quota_bytes {
         tracing::warn!(
@@ -284,13 +284,6 @@ fn warn_of_quota(condition: &Condition, limit_bytes: u64) {
             tree_bytes, quota_bytes,
             "the loaded tree fills its memory quota, which stops writes that add data; delete znodes, or raise the \
              memory limit"
-        );
-    }
-    if quota_bytes > replica::ceiling(limit_bytes) {
-        tracing::warn!(
-            target: "server",
-            quota_bytes, limit_bytes,
-            "zoo.memory.quota cannot be reached within the memory limit; set it to at most two thirds of that"
         );
     }
 }

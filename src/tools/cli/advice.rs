@@ -102,8 +102,9 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
         Refusal::StandaloneDiscard(intent) => (layout.beside(&intent.name()), "remove the file".to_owned()),
         Refusal::MemberData => (
             data_dir,
-            "to stay in the ensemble, put the server.N lines back. To continue without the other members, or to use a \
-             copy of a member's data, run `zoo-server recover ZOO_CFG`, and then the command that it prints"
+            "to stay in the ensemble, put the server.N lines back; an ensemble of one also needs standaloneEnabled=false. To \
+             continue standalone, or to use a copy of a member's data, run `zoo-server recover ZOO_CFG`, and then the \
+             command that it prints"
                 .to_owned(),
         ),
         Refusal::Nested(path) => (

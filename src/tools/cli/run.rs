@@ -6,11 +6,13 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use zoo_core::replica;
 use zoo_core::storage::archive;
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{self, DataDir, Finished, archived};
 use zoo_runtime::os::executor;
 use zoo_runtime::os::fs::disk::FolderLock;
+use zoo_runtime::os::process::memory::Memory;
 use zoo_runtime::os::process::signal::{self, Signal};
 use zoo_runtime::server::audit::AuditLog;
 use zoo_runtime::server::node::Server;
@@ -20,7 +22,7 @@ use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
 use super::notify::Notifier;
-use super::summary::{banner, check_text, folders, http_urls, json_banner};
+use super::summary::{banner, check_text, folders, http_urls, json_banner, members};
 use super::supervisor::{RestoreResult, Supervisor};
 use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
 use crate::common::logging::{self, print_error, print_text};
@@ -99,6 +101,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         return Err(Failure::new(EXIT_CONFIG, restart::with_krb5_conf(path), None, None));
     }
     log_notices(&config);
+    warn_of_quota(&config);
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
         refresh::check(&config.monitors)?;
@@ -124,7 +127,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     let (address, secure) = (server.address(), server.secure_address());
     tracing::info!(
         target: "server",
-        %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION, "server started"
+        %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION,
+        id = config.quorum.as_ref().map(|quorum| quorum.own.id.0), members = members(&config), "server started"
     );
     let urls = http.as_ref().map(http_urls).unwrap_or_default();
     let banner = if logging::is_json() {
@@ -133,6 +137,18 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         banner(&config, address, secure, server.refuses_direct(), &urls)
     };
     Ok(Some(Started { server, http, audit, banner, config, data_dir }))
+}
+
+/// Otherwise the operator would learn of this only from a refused write.
+fn warn_of_quota(config: &Config) {
+    let limit_bytes = Memory::find().limit();
+    if let Some(quota_bytes) = config.server.pipeline.memory_quota.filter(|it| *it > replica::ceiling(limit_bytes)) {
+        tracing::warn!(
+            target: "server",
+            quota_bytes, limit_bytes,
+            "zoo.memory.quota cannot be reached within the memory limit; set it to at most two thirds of that"
+        );
+    }
 }
 
 /// `kill -9` returns before its process has released the data folder. A JVM starts too slowly to notice, so Apache's

@@ -37,6 +37,7 @@ pub(super) fn banner(
     let reach = reachable(address);
     let urls: String = urls.iter().map(|(name, url)| format!("{name:<12}{url}\n  ")).collect();
     let audit = audit_line(config);
+    let member = ensemble(config).map(|text| format!("member      {text}\n  ")).unwrap_or_default();
     let place = |address: SocketAddr| {
         if address.ip().is_unspecified() {
             format!("all interfaces, port {}", address.port())
@@ -55,7 +56,7 @@ pub(super) fn banner(
     let cached = if refuses_direct { " (through the page cache: the file system refuses O_DIRECT)" } else { "" };
     format!(
         "zoo-server {VERSION} serves as ZooKeeper {ZOOKEEPER_VERSION}\n  \
-         listens on  {listens}\n  \
+         {member}listens on  {listens}\n  \
          data in     {}{cached}\n  \
          cores       {}\n  \
          {audit}{urls}reach it    zoo-server shell {tls}--server {reach}\n",
@@ -98,6 +99,13 @@ fn ensemble(config: &Config) -> Option<String> {
     Some(format!("server.{}, voters: {voters}{others}", quorum.own.id.0))
 }
 
+/// The id and the quorum address of each member.
+pub(super) fn members(config: &Config) -> Option<String> {
+    let members = config.quorum.as_ref()?.ensemble.members.values();
+    let hosts = members.filter_map(|member| Some(format!("{}={}", member.id.0, member.addresses.first()?.quorum)));
+    Some(Vec::from_iter(hosts).join(","))
+}
+
 fn audit_line(config: &Config) -> String {
     config.audit.as_ref().map(|audit| format!("audit log   {}\n  ", audit.destination)).unwrap_or_default()
 }
@@ -108,8 +116,12 @@ fn cores(config: &Config) -> String {
         return format!("not pinned, shards: {}", cores.shards.len());
     };
     let shards: Vec<_> = cores.shards.iter().flatten().map(usize::to_string).collect();
-    let both = if replica == log { format!("replica and log {log}") } else { format!("replica {replica}, log {log}") };
-    format!("{both}, shards {}", shards.join(" "))
+    let both = if replica == log {
+        format!("replica and log on {log}")
+    } else {
+        format!("replica on {replica}, log on {log}")
+    };
+    format!("{both}, shards on {}", shards.join(" "))
 }
 
 /// The lines of `--check` that name the HTTP ports.
@@ -183,7 +195,7 @@ mod tests {
         assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
-        assert!(text.contains("cores       replica and log 0, shards 1 2\n"), "{text}");
+        assert!(text.contains("cores       replica and log on 0, shards on 1 2\n"), "{text}");
         assert!(text.ends_with("reach it    zoo-server shell --server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
         let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), true, &[]);

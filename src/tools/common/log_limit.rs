@@ -10,6 +10,9 @@
 //! another address, such as that of an ensemble member. The address takes precedence over the id, because an attacker
 //! can claim any server id. Once a call site has [`SUBJECTS_MAX`] subjects, all further subjects share one count.
 //!
+//! Members retry a failed handshake many times in a second. So a warning of the target `ensemble` is also suppressed if it
+//! has the same subject and error as the last one.
+//!
 //! Two kinds of lines are not limited: debug lines, and those of the [`UNLIMITED_TARGETS`].
 
 use std::collections::HashMap;
@@ -70,11 +73,18 @@ struct CallSite {
     allowance: Allowance,
     /// How many lines this call site has logged about each address or server id. Once a count reaches the burst,
     /// further lines about that address or id are suppressed. Every count drops at the end of each period.
-    logged: HashMap<Subject, u32>,
+    logged: HashMap<Subject, Logged>,
     /// Lines that were not logged in this period.
     dropped: u64,
     /// The message of the first suppressed line.
     message: String,
+}
+
+#[derive(Default)]
+struct Logged {
+    lines: u32,
+    /// The [`Cause`] of the last line.
+    cause: String,
 }
 
 /// A summary of the log lines that were suppressed during one period. Each call site has its own summary.
@@ -124,6 +134,10 @@ impl LogLimit {
             event.record(&mut subject);
             Allowance::USUAL
         };
+        let mut cause = Cause::default();
+        if metadata.target() == "ensemble" && *metadata.level() == Level::WARN && subject != Subject::Any {
+            event.record(&mut cause);
+        }
         let mut sites = self.lock();
         let site = match sites.entry(metadata.callsite()) {
             Entry::Occupied(site) => site.into_mut(),
@@ -142,8 +156,8 @@ impl LogLimit {
             subject = Subject::Any;
         }
         let logged = site.logged.entry(subject).or_default();
-        if *logged < site.allowance.burst {
-            *logged += 1;
+        if logged.lines < site.allowance.burst && (cause.0.is_empty() || cause.0 != logged.cause) {
+            *logged = Logged { lines: logged.lines + 1, cause: cause.0 };
             return true;
         }
         if site.dropped == 0 {
@@ -158,8 +172,8 @@ impl LogLimit {
         let mut summaries = Vec::new();
         self.lock().retain(|_, site| {
             site.logged.retain(|_, logged| {
-                *logged = logged.saturating_sub(site.allowance.per_period);
-                *logged > 0
+                logged.lines = logged.lines.saturating_sub(site.allowance.per_period);
+                logged.lines > 0
             });
             if site.dropped > 0 {
                 let (dropped, message) = (std::mem::take(&mut site.dropped), std::mem::take(&mut site.message));
@@ -231,6 +245,18 @@ impl Visit for Subject {
     }
 }
 
+/// The error that a line quotes. It lacks the digits, because an error may include the time.
+#[derive(Default)]
+struct Cause(String);
+
+impl Visit for Cause {
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        if matches!(field.name(), "error" | "problem") {
+            self.0 = format!("{value:?}").replace(|letter: char| letter.is_ascii_digit(), "");
+        }
+    }
+}
+
 /// A visitor that extracts the message text of a log event and ignores its other fields.
 struct Message<'a>(&'a mut String);
 
@@ -288,6 +314,23 @@ mod tests {
             assert!(limit.lock().is_empty(), "idle entries are removed");
             flood(1000);
             assert_eq!(logged(), LINES_MAX);
+        });
+    }
+
+    #[test]
+    fn a_peer_that_fails_again_in_the_same_way_gets_one_line_per_period() {
+        let (limit, count) = (LogLimit::default(), Arc::new(AtomicU32::new(0)));
+        let subscriber = tracing_subscriber::registry().with(Count(count.clone())).with(limit.clone());
+        let fail = |port: u16, error: &str| {
+            tracing::warn!(target: "ensemble", peer = %SocketAddr::from(([10, 0, 0, 1], port)), %error, "handshake failed");
+        };
+        tracing::subscriber::with_default(subscriber, || {
+            for _ in 0..2 {
+                (0..50).for_each(|second| fail(second, &format!("expired {second} seconds ago")));
+                assert_eq!((count.swap(0, Ordering::Relaxed), limit.end_period()[0].dropped), (1, 49));
+            }
+            ["expired", "revoked"].into_iter().for_each(|error| fail(1, error));
+            assert_eq!(count.load(Ordering::Relaxed), 2);
         });
     }
 

@@ -28,10 +28,20 @@ pub(crate) struct Carryover {
     grace_until: Instant,
     /// See `zab::Options::unfinished_diffs`. The set is emptied when this member serves again.
     unfinished_diffs: BTreeSet<ServerId>,
+    /// The members whose last vote had another member list.
+    other_lists: BTreeSet<ServerId>,
     last_dial: u32,
 }
 
 impl Carryover {
+    /// Records whether the member list of `server` differs. Returns true if it does, and did not before.
+    pub(super) fn note_member_list(&mut self, server: ServerId, differs: bool) -> bool {
+        if !differs {
+            self.other_lists.remove(&server);
+        }
+        differs && self.other_lists.insert(server)
+    }
+
     pub(super) const fn designated(&self) -> Option<ServerId> {
         self.designated
     }

@@ -6,6 +6,7 @@ use super::role::Role;
 use super::{advice, rebuild, reconfig_common, transitions, trust};
 use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
+use crate::quorum::Membership;
 use crate::replica::event::{Action, Event, Reloaded};
 use crate::storage::engine::Report;
 use crate::wire::election::{Notification, Suspicion};
@@ -183,6 +184,22 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     rebuild::drop_tree(cx);
 }
 
+/// Warns if the member list in a vote differs from this server's. That may be why no leader is ever elected.
+fn compare_member_lists(cx: &mut Context<'_>, from: ServerId, text: &str) {
+    let own = cx.configurations.active();
+    // Anyone can send a vote, so this server keeps no record of strangers.
+    let Some(theirs) = own.members.contains_key(&from).then(|| Membership::parse_text(text).ok()).flatten() else {
+        return;
+    };
+    if cx.carryover.note_member_list(from, !theirs.agrees_with(own)) {
+        tracing::warn!(
+            target: "ensemble",
+            server = from.0, its_list = %text.replace('\n', " "),
+            "another server's member list differs from this server's zoo.cfg. Use the same server.N lines on all servers"
+        );
+    }
+}
+
 /// Handles another server's vote.
 fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, bytes: &[u8]) {
     match Notification::decode(bytes) {
@@ -192,6 +209,9 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
                 && let Role::Leading(leading) = role
             {
                 leading.fill_wildcards(cx.configurations.newest());
+            }
+            if let Some(text) = notification.config.as_ref().filter(|_| !cx.is_reconfig_enabled()) {
+                compare_member_lists(cx, from, text);
             }
             cx.election.handle(cx.now(), from, &notification);
             let suspicion = Suspicion::decode(bytes);

@@ -176,12 +176,6 @@ fn can_keep_configuration(own: &Membership, leaders_text: &[u8]) -> bool {
     let (text, version) =
         (String::from_utf8_lossy(leaders_text).replace('\n', " "), theirs.map_or(0, |theirs| theirs.version));
     if version <= own.version || !Membership::is_reconfiguration(version) {
-        tracing::warn!(
-            target: "ensemble",
-            leader_config = %text,
-            "the leader's member list differs from this server's zoo.cfg. This server keeps its own list because \
-             reconfigEnabled is false. Use the same server.N lines on all servers"
-        );
         return true;
     }
     tracing::error!(
