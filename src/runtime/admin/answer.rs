@@ -104,13 +104,20 @@ pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String
     }
 }
 
+/// Our own command, for the command line: where the admin port is, and what its `/health/ready` would say.
+fn admp(out: &mut String, status: &Status) {
+    let mut object = status.admin_port.clone().unwrap_or_default();
+    object["health"] = status.health.as_ref().map(Health::to_json).into();
+    *out = format!("{object}\n");
+}
+
 /// Formats the response to a four-letter command. Use this function only while the server is serving requests. The
 /// connection is closed after the response.
 pub fn answer(command: FourLetterCommand, status: &Status) -> String {
     let mut text = String::new();
     let out = &mut text;
     match command {
-        FourLetterCommand::Admp => out.push_str(status.admin_port.as_deref().unwrap_or("null\n")),
+        FourLetterCommand::Admp => admp(out, status),
         FourLetterCommand::Apiv => out.push_str(keeper::apiv(status.keeper)),
         FourLetterCommand::Csnp => out.push_str(&keeper::csnp(status.log, status.server.mode)),
         FourLetterCommand::Ftfl => out.push_str(&keeper::ftfl(status.keeper)),

@@ -39,6 +39,11 @@ pub struct CredentialStatus {
 }
 
 impl CredentialStatus {
+    /// Whether a certificate or its CA has expired at `now`.
+    pub fn has_expired_certificate(&self, now: WallTime) -> bool {
+        self.certificates.iter().any(|it| it.until < now.0 / 1000)
+    }
+
     /// The warnings at `now`. A certificate or a list warns when `notice` is left, but only in the last quarter of its
     /// lifetime. Some live for hours, and are renewed when a third is left.
     pub fn warnings(&self, now: WallTime, notice: Duration) -> Vec<Warning> {
@@ -88,6 +93,11 @@ impl Credentials {
     /// Whether any port has this warning.
     pub fn has(&self, warning: Warning) -> bool {
         self.ports().values().any(|(_, warnings)| warnings.contains(&warning))
+    }
+
+    /// Whether any port has an expired certificate at `now`.
+    pub fn has_expired_certificate(&self, now: WallTime) -> bool {
+        self.ports().values().any(|(status, _)| status.has_expired_certificate(now))
     }
 
     /// Each port's name and status.

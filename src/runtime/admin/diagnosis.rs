@@ -5,8 +5,12 @@ use zoo_core::ids::ServerId;
 use zoo_core::quorum::MEMBERS_MAX;
 use zoo_core::wire::trust::Trust;
 
-use super::srvr::{field, shortened};
 use super::wire;
+
+/// The remedy of a member whose vote does not count yet. It is wrong if the other voters run.
+pub(crate) const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
+    write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
+    lose acknowledged writes.";
 
 /// How far a member's history is trusted, and what the member waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -77,32 +81,6 @@ impl Diagnosis {
         }
         text
     }
-
-    /// Finds the diagnosis in a response to `mntr`.
-    pub(super) fn from_mntr(text: &str) -> Option<Self> {
-        let waits_for = field(text, "zk_waits_for\t").unwrap_or_default().split(',').filter_map(|id| id.parse().ok());
-        let texts = ["zk_wait_kind\t", "zk_wait_reason\t", "zk_wait_remedy\t"].map(|label| field(text, label));
-        let number = field(text, "zk_trust_code\t").and_then(|number| number.parse().ok());
-        let coded = Trust::ALL.into_iter().find(|trust| Some(code(*trust)) == number).map(Trust::name);
-        Self::parse(field(text, "zk_trust_state\t").or(coded)?, waits_for, texts)
-    }
-
-    /// The values come from another machine, so their size is limited.
-    fn parse(trust: &str, waits_for: impl Iterator<Item = i64>, texts: [Option<&str>; 3]) -> Option<Self> {
-        let explanation = match texts {
-            [Some(wait), Some(reason), Some(remedy)] => Some(Explanation {
-                wait: if wait == Wait::Election.name() { Wait::Election } else { Wait::Decision },
-                reason: shortened(reason),
-                remedy: shortened(remedy),
-            }),
-            _ => None,
-        };
-        Some(Self {
-            trust: Trust::ALL.into_iter().find(|known| known.name() == trust)?,
-            waits_for: waits_for.take(MEMBERS_MAX).map(ServerId).collect(),
-            explanation,
-        })
-    }
 }
 
 #[cfg(test)]
@@ -113,13 +91,12 @@ mod tests {
     use crate::admin::srvr::TEXT_CHARS_MAX;
 
     #[test]
-    fn both_formats_keep_every_field() {
+    fn json_keeps_every_field() {
         let explanation =
             Some(Explanation { wait: Wait::Election, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
         let waiting = Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2), ServerId(3)], explanation };
         for diagnosis in [waiting, Diagnosis::default()] {
             assert_eq!(from_value::<Diagnosis>(json!(diagnosis)).unwrap(), diagnosis);
-            assert_eq!(Diagnosis::from_mntr(&diagnosis.to_mntr()), Some(diagnosis));
         }
     }
 

@@ -78,6 +78,9 @@ pub struct Health {
     /// Problems that need an operator, whether or not the server is ready.
     #[serde(rename = "warning_names", default, deserialize_with = "Warning::deserialize_all")]
     pub warnings: Vec<Warning>,
+    /// Whether the certificate behind [`Warning::CertificateExpiring`] has already expired.
+    #[serde(rename = "certificate_expired", default)]
+    pub has_expired_certificate: bool,
     /// The znodes behind two of the warnings.
     #[serde(default, deserialize_with = "wire::list::<_, _, NAMED_MAX>")]
     pub nearly_full: Vec<NearlyFull>,
@@ -107,6 +110,7 @@ impl Health {
             backup: None,
             scrub: None,
             warnings: Vec::new(),
+            has_expired_certificate: false,
             nearly_full: Vec::new(),
             limits: Vec::new(),
             diagnosis: None,
@@ -137,7 +141,7 @@ impl Health {
     pub fn reason_for(&self, warning: Warning) -> &str {
         match (warning, &self.backup) {
             (Warning::BackupLate, Some(backup)) => backup.error.as_deref().unwrap_or("the archive lacks recent writes"),
-            _ => warning.reason(),
+            _ => warning.reason_when(self.has_expired_certificate),
         }
     }
 

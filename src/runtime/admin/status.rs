@@ -39,8 +39,8 @@ pub struct Status {
     pub watches: BTreeMap<SessionId, BTreeSet<String>>,
     /// The totals of the data watches, for `wchs`.
     pub watch_summary: WatchSummary,
-    /// The response to `admp`, if the server has an admin port.
-    pub admin_port: Option<Arc<str>>,
+    /// `admp`: a JSON object that identifies the admin port, if the server has one.
+    pub admin_port: Option<serde_json::Value>,
     /// `apiv`, `ftfl`: the extensions of ClickHouse Keeper that the server advertises.
     pub keeper: Features,
     /// `lgif`, `csnp`: how far the log and the snapshots reach.

@@ -6,6 +6,7 @@
 
 mod outage;
 mod problems;
+mod remedy;
 mod server;
 mod stop;
 #[cfg(test)]
@@ -17,8 +18,8 @@ use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
 
 use self::problems::Problem;
-use self::server::names;
 pub use self::server::{Finding, Port, Server};
+use self::server::{listed, names};
 pub use self::stop::CanStop;
 use super::health::Level;
 
@@ -27,7 +28,8 @@ use super::health::Level;
 pub struct Verdict {
     /// Whether clients can write, and whether anything needs an operator.
     pub level: Level,
-    /// False if nothing is known to be wrong, but a member may be down. Such a verdict must not count as healthy.
+    /// False if the members that could not be asked may be down beside healthy ones, or may serve beside failed ones.
+    /// Such a verdict counts neither as healthy nor as an outage.
     pub is_certain: bool,
     /// One or two words, such as "No quorum".
     pub title: &'static str,
@@ -37,6 +39,8 @@ pub struct Verdict {
     pub detail: String,
     /// What to do, most urgent first.
     pub advice: Vec<String>,
+    /// For each server in turn, what to do about its state. Each warning has its own remedy.
+    pub remedies: Vec<Option<String>>,
     /// The number of voters, if a server has reported it.
     pub voters: Option<u64>,
 }
@@ -44,11 +48,12 @@ pub struct Verdict {
 impl Verdict {
     /// Judges these servers. If the caller knows the ensemble's `membership`, `servers` must include every member.
     pub fn of(servers: &[Server], membership: Option<&Membership>) -> Self {
-        let ensemble = Ensemble { servers, membership };
-        ensemble.outage().unwrap_or_else(|| match ensemble.problems() {
-            problems if problems.is_empty() => ensemble.healthy(),
-            problems => ensemble.verdict(Level::Degraded, "Degraded", problems, &ensemble.tolerance()),
-        })
+        Ensemble { servers, membership, is_alone: false }.judge()
+    }
+
+    /// Judges only these servers, whatever the other members do.
+    pub fn of_only(servers: &[Server]) -> Self {
+        Ensemble { servers, membership: None, is_alone: true }.judge()
     }
 
     /// The most urgent reasons, as one sentence.
@@ -66,9 +71,25 @@ impl Verdict {
 struct Ensemble<'a> {
     servers: &'a [Server],
     membership: Option<&'a Membership>,
+    /// Whether the caller has no interest in other members.
+    is_alone: bool,
 }
 
 impl Ensemble<'_> {
+    fn judge(&self) -> Verdict {
+        self.outage().unwrap_or_else(|| match self.problems() {
+            problems if problems.is_empty() => self.healthy(),
+            problems => self.verdict(Level::Degraded, "Degraded", problems, &self.tolerance()),
+        })
+    }
+
+    /// A certain verdict without advice.
+    fn stating(&self, level: Level, title: &'static str, reasons: Vec<String>, detail: &str) -> Verdict {
+        let remedies = self.servers.iter().map(|server| self.remedy(server).map(str::to_owned)).collect();
+        let detail = detail.to_owned();
+        Verdict { level, is_certain: true, title, reasons, detail, advice: Vec::new(), remedies, voters: self.voters() }
+    }
+
     /// The servers that report that they accept writes.
     fn working(&self) -> impl Iterator<Item = &Server> {
         self.servers.iter().filter(|server| server.health().is_some_and(|health| health.state.accepts_writes()))
@@ -103,33 +124,46 @@ impl Ensemble<'_> {
             all => all.iter().map(Problem::advice).collect(),
         };
         let reasons = problems.into_iter().map(|problem| problem.reason).collect();
-        Verdict { level, is_certain: true, title, reasons, detail: detail.to_owned(), advice, voters: self.voters() }
+        Verdict { advice, ..self.stating(level, title, reasons, detail) }
     }
 
     fn healthy(&self) -> Verdict {
-        let (detail, voters, doubt) = (self.tolerance(), self.voters(), self.doubt());
-        let (is_certain, title) = (doubt.is_none(), if doubt.is_none() { "Healthy" } else { "Serving" });
-        let advice = doubt.iter().map(|_| match self.membership {
-            Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
-            None => "Name all members with --server, or add --alone to judge only the servers that you name.",
-        });
-        let advice = advice.map(str::to_owned).collect();
-        let reasons = vec![doubt.unwrap_or_else(|| self.all_serving())];
-        Verdict { level: Level::Healthy, is_certain, title, reasons, detail, advice, voters }
+        match self.doubt() {
+            Some(doubt) => self.uncertain(self.stating(Level::Healthy, "Serving", vec![doubt], &self.tolerance())),
+            None => self.stating(Level::Healthy, "Healthy", vec![self.all_serving()], &self.tolerance()),
+        }
     }
 
-    /// Why a member may be down, although all that were asked are healthy.
+    fn uncertain(&self, verdict: Verdict) -> Verdict {
+        let advice = match self.membership {
+            Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
+            None => {
+                "Name all members with --server, and give the TLS options that their ports need. To judge only the \
+                     servers that you name, add --alone."
+            }
+        };
+        Verdict { is_certain: false, advice: vec![advice.to_owned()], ..verdict }
+    }
+
+    /// Why a member may be down or have a warning, although all that were asked are healthy.
     fn doubt(&self) -> Option<String> {
-        let is_unknown = |own: &&Server| own.finding == Finding::Unknown && !(own.is_voter && self.has_all_voters());
-        if self.servers.iter().any(|server| is_unknown(&server)) {
-            let unknown = names(self.servers.iter().filter(is_unknown), "and");
-            return Some(format!("the ensemble has a leader, but the role of {unknown} is unknown"));
+        // The console shows what it has inferred about a member, and from whom.
+        let is_vouched = |server: &Server| self.membership.is_some() && server.is_voter && self.has_all_voters();
+        let unknown = || self.servers.iter().filter(|server| server.finding == Finding::Unknown && !is_vouched(server));
+        if unknown().next().is_some() {
+            return Some(match self.membership {
+                Some(_) => format!("the ensemble has a leader, but the role of {} is unknown", names(unknown(), "and")),
+                None => format!(
+                    "clients can write, but {} could not be asked",
+                    listed(unknown().map(|it| &*it.name), "and")
+                ),
+            });
         }
         let votes = |server: &&Server| matches!(server.role(), Some(ServingState::Leading | ServingState::Following));
         let asked =
             self.working().filter(votes).filter_map(|server| server.health()?.id).collect::<BTreeSet<_>>().len();
         match self.voters() {
-            _ if self.membership.is_some() || self.is_standalone() || self.has_all_voters() => None,
+            _ if self.membership.is_some() || self.is_standalone() || self.is_alone => None,
             Some(voters) if asked as u64 >= voters => None,
             Some(voters) => {
                 Some(format!("the ensemble has a quorum, but only {asked} of its {voters} voters were asked"))
@@ -140,8 +174,9 @@ impl Ensemble<'_> {
 
     fn all_serving(&self) -> String {
         match (self.membership.map(|_| self.servers.len()), self.voters()) {
-            (None, Some(voters)) if !self.is_standalone() => format!("{voters} of {voters} voters are in the quorum"),
-            (None, _) => "ready".to_owned(),
+            (None, _) if self.is_standalone() => "ready".to_owned(),
+            (None, Some(voters)) if !self.is_alone => format!("{voters} of {voters} voters are in the quorum"),
+            (None, _) => "the named servers are in service; others were not asked".to_owned(),
             (Some(1), _) => "the only server is in service".to_owned(),
             (Some(2), _) => "both servers are in service".to_owned(),
             (Some(count), _) => format!("all {count} servers are in service"),

@@ -59,7 +59,7 @@ impl Stream {
             if len == 0 {
                 return Err(io::Error::new(
                     ErrorKind::UnexpectedEof,
-                    "the server ended the TLS handshake: it may expect no TLS on this port",
+                    "the server closed the connection in the TLS handshake: it may expect no TLS on this port, or have too many connections",
                 ));
             }
             if let Err(problem) = session.decrypt(&received[..len], &mut self.plaintext) {

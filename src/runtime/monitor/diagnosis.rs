@@ -1,40 +1,36 @@
 //! Explains why a member does not serve, and what the operator can do. The health checks, `mntr`, the metrics, the
-//! console and `zoo-server status` all show these texts.
+//! console and `zoo-server status` show these texts. They have only this member's view, so `admin::verdict` may replace a remedy.
 
 use zoo_core::ids::ServerId;
 use zoo_core::replica::message::{EnsembleReport, HistoryReport, ServingState};
 use zoo_core::wire::trust::Trust;
 
 use crate::admin::diagnosis::Wait::{Decision, Election};
-use crate::admin::diagnosis::{Diagnosis, Explanation};
+use crate::admin::diagnosis::{Diagnosis, Explanation, START_OR_INITIALIZE};
 
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
-    and start it. To keep this member's data instead, see \"Resolve a diverged member\" in the guide.";
+    and start it. That sets its files aside, and deletes nothing. To keep this member's data instead, see \"Resolve a diverged member\" in the guide.";
 
 const RESTORE_OR_UNDO: &str = "Restore the same file or archive on every other member, and start those that are down. \
     After `zoo-server recover --accept`, run the printed command with --join there instead. If the others already \
     serve the right data, stop this member, run `zoo-server discard ZOO_CFG`, and start it.";
 
-const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot, and start the voters that are down. Then keep \
+const AWAIT_SNAPSHOT: &str = "Wait until a leader has sent a snapshot. If voters are down, start them. Then keep \
     the files `*.replaced` in zoo-1, and report a bug.";
 
-const CHOOSE_A_SIDE: &str = "Start the voters that are down. If the others are being restored, restore the same file \
+const CHOOSE_A_SIDE: &str = "If voters are down, start them. If the others are being restored, restore the same file \
     here. If no leader is elected, decide which members have the right data, and run `zoo-server discard ZOO_CFG` on \
     those with the wrong data.";
 
 const AWAIT_LEADER: &str = "Wait. If this lasts, ask the other members for their status. They may be down, or may have \
     declined the elected server. If they serve, the leader's log says why it rejects this member.";
 
-const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
-    write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
-    lose acknowledged writes.";
-
-const START_OR_REPAIR: &str = "Start the voters that are down. If no leader is elected although they run, the damaged \
+const START_OR_REPAIR: &str = "If voters are down, start them. If no leader is elected although they run, the damaged \
     files may have the only copy of a write. Then stop this member, and run `zoo-server repair ZOO_CFG --from COPY`. \
     If the log is lost, mount dataLogDir, or restore a backup. To give up those writes, create the file `initialize` in \
     the dataDir of a quorum of the members, and restart them.";
 
-const START_OR_RESTORE: &str = "Start the voters that have data. If none has, stop all members, and run `zoo-server \
+const START_OR_RESTORE: &str = "If a voter with data is down, start it. If none has data, stop all members, and run `zoo-server \
     discard ZOO_CFG` and `zoo-server backup restore` on each. To begin with an empty tree instead, create the file \
     `initialize` in the dataDir of each member, and restart them.";
 

@@ -13,6 +13,7 @@ use zoo_core::shard;
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 
+use crate::os::clock;
 use crate::os::executor::backend::Choice;
 
 use super::diagnosis::diagnose;
@@ -173,6 +174,7 @@ impl HealthMonitor {
             backup: backup.map(|(status, published)| status.aged(now.since(published))),
             scrub: self.disk.scrub(now),
             nearly_full: self.nearly_full.lock().unwrap_or_else(PoisonError::into_inner).clone(),
+            has_expired_certificate: self.credentials.has_expired_certificate(clock::wall()),
             diagnosis: ensemble.map(diagnose),
             ..Health::new(state)
         };

@@ -97,9 +97,9 @@ impl Inspector {
         self.shared.http_metrics.get_or_init(|| metrics);
     }
 
-    /// Sets the response to `admp`. Only the first call has an effect.
-    pub fn publish_admin_port(&self, response: &str) {
-        self.shared.admin_port.get_or_init(|| response.into());
+    /// Sets the JSON object with which `admp` identifies the admin port. Only the first call has an effect.
+    pub fn publish_admin_port(&self, object: &serde_json::Value) {
+        self.shared.admin_port.get_or_init(|| object.clone());
     }
 
     /// Publishes the state of the archive for the probes, `mntr`, the metrics and the console. Call this at startup, and

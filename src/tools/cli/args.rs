@@ -122,7 +122,7 @@ Exit codes:
   1  degraded: clients can write, but a server is down, not ready or has a warning; with --can-stop: no
   2  invalid command line
   3  unavailable: clients cannot write, or no server responds
-  4  unknown: a member cannot be found or asked, so it may be down";
+  4  unknown: the answer depends on members that cannot be found or asked";
 
 /// Options of `status`.
 #[derive(Args, Clone, Debug)]

@@ -57,6 +57,7 @@ impl Monitor {
         }
         let (port, rejection) = (self.port, status.rejection.clone());
         let warnings = status.warnings(clock::wall(), self.notice);
+        let has_expired = status.has_expired_certificate(clock::wall());
         let (before, warned) = self.published.publish(port, status, warnings.clone());
         match &rejection {
             _ if rejection == before.rejection => {}
@@ -66,7 +67,7 @@ impl Monitor {
             None => tracing::info!(target: "server", port, "this server's credentials are valid again"),
         }
         for warning in warnings.iter().filter(|it| it.is_about_expiry() && !warned.contains(it)) {
-            tracing::warn!(target: "server", port, "{}. {}", warning.reason(), warning.remedy());
+            tracing::warn!(target: "server", port, "{}. {}", warning.reason_when(has_expired), warning.remedy());
         }
         rejection
     }

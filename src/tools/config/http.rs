@@ -72,6 +72,7 @@ pub(super) fn read(
         secure_metrics,
         exports_process: settings.flag(PROCESS_METRICS),
         credentials: server.credentials.clone(),
+        voters: server.ensemble.as_ref().map(|it| it.replica.configurations.committed().participants().count() as u64),
         command_path: command_path(settings)?,
         console: http::console::Options {
             policy: console::read(settings)?,

@@ -48,9 +48,9 @@ pub(super) struct Context {
     pub(super) budget: Budget,
     pub(super) console: ConsoleState,
     pub(super) commands: CommandState,
-    /// The admin port's address and a mark of this process, as JSON. The client ports answer `admp` with it, and the admin
-    /// port `/admp`. If the two are equal, a command knows that it has reached both ports of one server.
-    pub(super) admin_port: OnceLock<String>,
+    /// The admin port's address and a mark of this process, as JSON. The client ports give it in `admp`, and the admin
+    /// port in `/admp`. If the two are equal, a command knows that it has reached both ports of one server.
+    pub(super) admin_port: OnceLock<serde_json::Value>,
     /// The metrics that the HTTP interfaces record. The server reports them together with its other metrics.
     metrics: Arc<Mutex<Metrics>>,
     inspector: Mutex<Option<Inspector>>,

@@ -49,7 +49,8 @@ fn respond(
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         return method_not_allowed("GET, HEAD");
     }
-    let health = health_for(context, peer, request.headers()).unwrap_or(Health::new(State::Starting));
+    let starting = |_| Health { voters: context.options.voters, ..Health::new(State::Starting) };
+    let health = health_for(context, peer, request.headers()).unwrap_or_else(starting);
     let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     whole(status, JSON, format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")
 }

@@ -29,6 +29,8 @@ pub struct Options {
     pub exports_process: bool,
     /// The server's own credentials, for the metrics of their expiry.
     pub credentials: Arc<Credentials>,
+    /// The number of voters at the start, unless the server is standalone. It tells `status` that others may serve meanwhile.
+    pub voters: Option<u64>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.

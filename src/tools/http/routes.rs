@@ -27,7 +27,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         (Interface::Admin, "/health/ready") => health::ready(context, peer, &request),
         (Interface::Admin, "/ready") => health::keeper_ready(context, peer, &request),
         (Interface::Admin, "/admp") => {
-            whole(StatusCode::OK, JSON, context.admin_port.get().cloned().unwrap_or_default())
+            whole(StatusCode::OK, JSON, format!("{}\n", context.admin_port.get().cloned().unwrap_or_default()))
         }
         (_, "/metrics") => metrics::respond(context, peer, request).await,
         (Interface::Metrics, _) => error_text(StatusCode::NOT_FOUND, "not found; the metrics are at /metrics"),

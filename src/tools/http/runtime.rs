@@ -94,7 +94,7 @@ impl HttpServer {
         vital.spawn_on(metrics::slide_window(context.clone()), runtime.handle());
         if let Some((_, address)) = admin_url {
             let process = format!("{:x}", random());
-            context.admin_port.get_or_init(|| format!("{}\n", json!({ "address": address, "process": process })));
+            context.admin_port.get_or_init(|| json!({ "address": address, "process": process }));
             vital.spawn_on(super::console::keep_sampling(context.clone()), runtime.handle());
         }
         let (stop, stopped) = oneshot::channel();

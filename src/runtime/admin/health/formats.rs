@@ -1,8 +1,8 @@
-//! Writes a server's health as JSON and as lines of `mntr` and `srvr`, and reads it back.
+//! Writes a server's health as JSON and as lines of `mntr` and `srvr`, and reads `srvr` back.
 //!
 //! The text that is read comes from another machine. So every field is optional or bounded.
 
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 use zoo_core::replica::message::ServingState;
 
 use super::{Health, LimitStatus, NAMED_MAX, State, Warning};
@@ -17,10 +17,8 @@ const SRVR_FAULT: &str = "Health: ";
 /// The label of the line that they add while clients are limited.
 const SRVR_LIMITS: &str = "Limits: ";
 
-/// The label of the line that they add for the warnings that decide whether a member can stop.
+/// The label of the line that they add while the server has warnings.
 const SRVR_WARNINGS: &str = "Warnings: ";
-const GRAVE: [Warning; 5] =
-    [Warning::DiskFull, Warning::MemoryLow, Warning::DataDamaged, Warning::CredentialsRejected, Warning::ReloadRefused];
 
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.
@@ -43,10 +41,7 @@ impl Health {
     /// The lines for `mntr`. Collectors expect a number in each line that they do not know, so only a problem adds text.
     pub(in crate::admin) fn to_mntr(&self) -> String {
         let mut text = format!("zk_health_level\t{}\nzk_health_state\t{}\n", self.level() as u8, self.state.name());
-        if !self.warnings.is_empty() {
-            let names: Vec<_> = self.warnings.iter().map(|warning| warning.name()).collect();
-            text += &format!("zk_health_warnings\t{}\n", names.join(","));
-        }
+        text.extend(self.warning_names().map(|names| format!("zk_health_warnings\t{names}\n")));
         text.extend(self.shown_diagnosis().as_ref().map(Diagnosis::to_mntr));
         text.extend(self.backup.as_ref().map(|backup| lines_of("zk_backup_", &backup.to_json())));
         text.extend(self.scrub.map(|scrub| lines_of("zk_scrub_", &json!(scrub))));
@@ -57,25 +52,16 @@ impl Health {
         text
     }
 
-    /// Adds what a response to `mntr` says about the health. Apache's response has none of these lines.
-    pub fn add_mntr(&mut self, text: &str) {
-        let unnamed = if field(text, "zk_health_level\t") == Some("0") { State::Serving } else { self.state };
-        self.state = field(text, "zk_health_state\t").map_or(unnamed, |name| name.to_owned().into());
-        if let Some(names) = field(text, "zk_health_warnings\t") {
-            self.warnings = Warning::parse_all(names.split_terminator(','));
-        }
-        self.diagnosis = Diagnosis::from_mntr(text);
-        self.backup = from_value(object_of("zk_backup_", text)).ok();
-        self.scrub = from_value(object_of("zk_scrub_", text)).ok();
+    fn warning_names(&self) -> Option<String> {
+        let names: Vec<_> = self.warnings.iter().map(|warning| warning.name()).collect();
+        (!names.is_empty()).then(|| names.join(","))
     }
 
-    /// The last lines of `srvr`, which is the only command that a client port allows by default. Without a fault, a grave
-    /// warning or a limit there are none, so the output is Apache's.
+    /// The last lines of `srvr`. Without a fault, a warning or a limit there are none, so the output is Apache's.
     pub(in crate::admin) fn to_srvr(&self) -> String {
         let fault = self.state.is_fault().then(|| format!("{SRVR_FAULT}{}\n", self.state.name()));
         let limits = (!self.limits.is_empty()).then(|| format!("{SRVR_LIMITS}{}\n", self.limits.len()));
-        let grave: Vec<_> = GRAVE.iter().filter(|own| self.warnings.contains(own)).map(|own| own.name()).collect();
-        let warnings = (!grave.is_empty()).then(|| format!("{SRVR_WARNINGS}{}\n", grave.join(",")));
+        let warnings = self.warning_names().map(|names| format!("{SRVR_WARNINGS}{names}\n"));
         warnings.into_iter().chain(limits).chain(fault).collect()
     }
 
@@ -121,10 +107,4 @@ fn lines_of(prefix: &str, object: &Value) -> String {
         number => format!("{prefix}{key}\t{number}\n"),
     };
     object.as_object().into_iter().flatten().map(line).collect()
-}
-
-/// The reverse of [`lines_of`].
-fn object_of(prefix: &str, text: &str) -> Value {
-    let pairs = text.lines().filter_map(|line| line.strip_prefix(prefix)?.split_once('\t'));
-    pairs.map(|(key, value)| (key, value.parse::<i64>().map_or_else(|_| json!(value), Value::from))).collect()
 }

@@ -110,7 +110,7 @@ impl State {
             Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
             Self::Serving => ("serving", "ready"),
             Self::QuorumStalled => ("quorum_stalled", "too few followers acknowledge writes, so writes wait"),
-            Self::DiskFull => ("disk_full", "the disk is full, so writes are refused"),
+            Self::DiskFull => ("disk_full", "the server's disk is full, so it refuses writes"),
             Self::MemoryFull => ("memory_full", "the memory for data is full, so writes that add data are refused"),
             Self::DiskHanging => ("disk_hanging", "a disk operation has not finished, so writes wait"),
             Self::Unresponsive => ("unresponsive", "a server thread is overloaded or blocked"),

@@ -48,6 +48,7 @@ fn complete(state: State) -> Health {
             unrepaired: 23,
         }),
         warnings: Warning::ALL.into(),
+        has_expired_certificate: true,
         nearly_full: Vec::new(),
         limits: Vec::new(),
         diagnosis: Some(Diagnosis::default()),
@@ -64,11 +65,9 @@ fn json_keeps_every_state_and_field() {
 
 #[test]
 fn mntr_keeps_the_judgment_and_the_figures() {
-    for health in State::ALL.map(complete) {
-        let mut read = Health::new(State::Serving);
-        read.add_mntr(&health.to_mntr());
-        let Health { state, warnings, diagnosis, backup, scrub, .. } = health;
-        assert_eq!(read, Health { warnings, diagnosis, backup, scrub, ..Health::new(state) });
+    for state in State::ALL {
+        let (text, names) = (complete(state).to_mntr(), Warning::ALL.map(Warning::name).join(","));
+        assert!(text.contains(&format!("zk_health_state\t{}\nzk_health_warnings\t{names}\n", state.name())), "{text}");
     }
     let mut health = complete(State::Serving);
     health.backup.as_mut().unwrap().error = Some("x\nzk_health_state\tstuck".to_owned());
@@ -85,10 +84,10 @@ fn mntr_of_a_healthy_server_has_only_numbers() {
         let health = Health { warnings: Vec::new(), diagnosis, ..complete(State::Serving) };
         let text = health.to_mntr();
         assert!(text.lines().all(|line| line.split_once('\t').unwrap().1.parse::<f64>().is_ok()), "{text}");
-        let mut read = Health::new(State::NotServing);
-        read.add_mntr(&text);
-        assert_eq!((read.state, read.diagnosis, read.scrub), (State::Serving, health.diagnosis, health.scrub));
-        assert_eq!(read.backup, health.backup.map(|backup| BackupStatus { error: None, ..backup }));
+        assert!(
+            text.starts_with("zk_health_level\t0\nzk_trust_code\t") && text.contains("zk_backup_gaps\t13\n"),
+            "{text}"
+        );
     }
 }
 
@@ -99,9 +98,8 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
         Some(Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2)], explanation: Some(explanation) });
     let waiting = Health { diagnosis, ..Health::new(State::Electing) };
     assert_eq!((waiting.reason(), waiting.remedy()), ("it is odd", Some("Mend it.")));
-    let mut read = Health::new(State::NotServing);
-    read.add_mntr(&waiting.to_mntr());
-    assert_eq!([Some(read), parsed(&waiting.to_json())], [Some(waiting.clone()), Some(waiting.clone())]);
+    assert_eq!(parsed(&waiting.to_json()), Some(waiting.clone()));
+    assert!(waiting.to_mntr().ends_with("zk_wait_reason\tit is odd\nzk_wait_remedy\tMend it.\n"));
 
     let stuck = Health { state: State::Stuck, ..waiting };
     assert_eq!((stuck.reason(), stuck.remedy()), (State::Stuck.reason(), State::Stuck.remedy()));
@@ -109,9 +107,9 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
 }
 
 #[test]
-fn srvr_shows_a_fault_and_nothing_else() {
+fn srvr_shows_a_fault_and_no_other_state() {
     for state in State::ALL {
-        let line = Health { warnings: vec![Warning::DiskLow], ..complete(state) }.to_srvr();
+        let line = Health { warnings: Vec::new(), ..complete(state) }.to_srvr();
         assert_eq!(!line.is_empty(), state.is_fault());
         let read = Health::from_srvr(&format!("Mode: leader\n{line}")).unwrap();
         assert_eq!(
@@ -193,20 +191,7 @@ fn names_are_in_the_json_only_until_they_are_removed() {
         ..complete(State::Serving)
     };
     assert_eq!(parsed(&health.to_json()).as_ref(), Some(&health));
-    let mut read = Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap();
-    read.add_mntr("mntr is not executed because it is not in the whitelist.");
-    assert_eq!(
-        (read.limits.len(), read.warnings),
-        (
-            1,
-            vec![
-                Warning::DiskFull,
-                Warning::MemoryLow,
-                Warning::DataDamaged,
-                Warning::CredentialsRejected,
-                Warning::ReloadRefused
-            ]
-        )
-    );
+    let read = Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap();
+    assert_eq!((read.limits.len(), read.warnings), (1, Warning::ALL.into()));
     assert!(!format!("{}{}", health.to_mntr(), health.clone().without_names().to_json()).contains("secret"));
 }

@@ -107,6 +107,14 @@ impl Warning {
         self.texts().1
     }
 
+    /// Like [`Self::reason`], for a caller that knows whether a certificate has expired.
+    pub const fn reason_when(self, has_expired_certificate: bool) -> &'static str {
+        match self {
+            Self::CertificateExpiring if has_expired_certificate => "a certificate or its CA has expired",
+            _ => self.reason(),
+        }
+    }
+
     /// What to do, in whole sentences.
     pub const fn remedy(self) -> &'static str {
         self.texts().2
@@ -168,11 +176,9 @@ impl Warning {
                 "the new certificate files do not work, so the old ones stay in use",
                 "Fix the files before this server restarts. Its log says why, under \"cannot reload certificates\".",
             ),
-            Self::CertificateExpiring => (
-                "certificate_expiring",
-                "a certificate or its CA expires soon",
-                "Renew it as the TLS guide describes.",
-            ),
+            Self::CertificateExpiring => {
+                ("certificate_expiring", "a certificate or its CA expires soon", "Renew it as the TLS guide describes.")
+            }
             Self::RevocationListExpiring => (
                 "revocation_list_expiring",
                 "a revocation list expires soon, or cannot be loaded",

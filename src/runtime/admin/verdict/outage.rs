@@ -1,10 +1,11 @@
 //! Decides whether clients cannot write at all, and explains why.
 
+use std::collections::BTreeSet;
+
 use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
 
-use super::problems::needing_operator;
-use super::server::{Server, names};
+use super::server::{Finding, Server, names};
 use super::{Ensemble, Verdict};
 use crate::admin::health::{Level, State};
 
@@ -16,6 +17,13 @@ impl Ensemble<'_> {
         if self.working().next().is_some() && !self.servers.iter().any(|server| self.blocks_writes(server)) {
             return None;
         }
+        if self.may_serve_elsewhere() {
+            let reason = match self.servers.iter().filter_map(Server::health).next() {
+                Some(_) => "no server that answered accepts writes, but the others could not be asked",
+                None => "no server could be asked",
+            };
+            return Some(self.uncertain(self.stating(Level::Unavailable, "Unknown", vec![reason.to_owned()], "")));
+        }
         let has_role_and_fault =
             |server: &Server| server.health().is_some_and(|health| health.role.is_some() && health.state.is_fault());
         Some(match self.membership {
@@ -23,6 +31,31 @@ impl Ensemble<'_> {
             Some(membership) => self.without_leader(membership),
             None => self.without_service(),
         })
+    }
+
+    /// Whether the voters that were not asked are enough for a quorum. The console has evidence about all of them.
+    pub(super) fn may_serve_elsewhere(&self) -> bool {
+        let is_unknown = |server: &Server| server.finding == Finding::Unknown;
+        let decides = |server: &Server| server.role() == Some(ServingState::Standalone) || self.blocks_writes(server);
+        if self.membership.is_some() || self.servers.iter().any(decides) {
+            return false;
+        }
+        if self.is_alone {
+            return self.servers.iter().all(is_unknown);
+        }
+        let are_voters_known = self.servers.iter().any(|server| server.is_voter);
+        let out = self.servers.iter().filter(|it| !is_unknown(it) && (it.is_voter || !are_voters_known));
+        // Two addresses may belong to one member.
+        let out: BTreeSet<_> = out.map(|server| server.id.ok_or(&server.name)).collect();
+        // Apache's server does not tell its voters while it has no leader. Most ensembles have three or more.
+        let is_leaderless = self
+            .servers
+            .iter()
+            .filter_map(Server::health)
+            .any(|it| matches!(it.state, State::NotServing | State::ReadOnly));
+        let assumed = self.servers.len().max(if is_leaderless { 3 } else { 1 });
+        let voters = self.voters().map_or(assumed, |voters| voters as usize);
+        voters.saturating_sub(out.len()) > voters / 2
     }
 
     /// Whether `server` is the leader of all working members, and has a fault. They cannot know that, and look healthy.
@@ -41,19 +74,17 @@ impl Ensemble<'_> {
     fn without_writes(&self) -> Verdict {
         let mut servers: Vec<_> = self.servers.iter().collect();
         servers.sort_by_key(|server| server.role() != Some(ServingState::Leading));
-        let problems = servers.into_iter().filter_map(needing_operator).collect();
+        let problems = servers.into_iter().filter_map(|server| self.needing_operator(server)).collect();
         self.verdict(Level::Unavailable, "No writes", problems, "Writes wait or fail.")
     }
 
     /// Describes the outage when none of the servers is working, and the membership is unknown.
     fn without_service(&self) -> Verdict {
         let (reports, asked) = (self.servers.iter().filter_map(Server::health).collect::<Vec<_>>(), self.servers.len());
-        let reason = match (&reports[..], self.voters()) {
-            ([], _) => "no server responds".to_owned(),
-            ([health], _) if asked == 1 => health.reason().to_owned(),
-            (_, Some(voters)) if (asked as u64) < voters => {
-                format!("none of these servers is in a quorum; the ensemble has {voters} voters")
-            }
+        let reason = match &reports[..] {
+            [] => "no server responds".to_owned(),
+            [health] if asked == 1 => health.reason().to_owned(),
+            _ if self.is_alone => "none of the named servers serves all clients".to_owned(),
             _ => format!("no quorum; {} of {asked} servers responded, and none serves all clients", reports.len()),
         };
         self.unavailable("Unavailable", reason, "Clients cannot write here.", Vec::new())
@@ -68,7 +99,7 @@ impl Ensemble<'_> {
         } else {
             "Clients can neither connect nor write here until a leader is elected."
         };
-        let is_election = self.servers.iter().all(|server| needing_operator(server).is_none());
+        let is_election = self.servers.iter().all(|server| self.needing_operator(server).is_none());
         if has_quorum && is_election {
             let advice = "An election takes seconds. If this lasts, check the logs, and that the servers can reach \
                           each other's quorum and election ports.";
@@ -101,8 +132,9 @@ impl Ensemble<'_> {
 
     /// A verdict with one reason. The servers' own accounts follow the general `advice`.
     fn unavailable(&self, title: &'static str, reason: String, detail: &str, mut advice: Vec<String>) -> Verdict {
-        advice.extend(self.servers.iter().filter_map(needing_operator).map(|problem| problem.advice()));
-        let (level, voters) = (Level::Unavailable, self.voters());
-        Verdict { level, is_certain: true, title, reasons: vec![reason], detail: detail.to_owned(), advice, voters }
+        advice.extend(
+            self.servers.iter().filter_map(|server| self.needing_operator(server)).map(|problem| problem.advice()),
+        );
+        Verdict { advice, ..self.stating(Level::Unavailable, title, vec![reason], detail) }
     }
 }

@@ -2,7 +2,7 @@
 
 use zoo_core::replica::message::ServingState;
 
-use super::server::{Finding, Port, Server, names};
+use super::server::{Finding, Port, Server, listed, names};
 use super::{Ensemble, sentence};
 use crate::admin::diagnosis::Wait;
 use crate::admin::health::{Health, Level, State, Warning};
@@ -28,7 +28,8 @@ impl Problem {
 impl Ensemble<'_> {
     /// All problems of an ensemble that accepts writes, most urgent first.
     pub(super) fn problems(&self) -> Vec<Problem> {
-        let mut problems: Vec<_> = self.servers.iter().filter_map(of_finding).chain(self.conflict()).collect();
+        let mut problems: Vec<_> =
+            self.servers.iter().filter_map(|server| self.of_finding(server)).chain(self.conflict()).collect();
         // With the membership, these problems already name every voter that is missing.
         if let Some((synced, voters)) = self.synced_voters().zip(self.voters())
             && synced < voters
@@ -61,11 +62,8 @@ impl Ensemble<'_> {
             }
         }
         let problems = found.into_iter().map(|((reason, remedy), names)| {
-            let who = match &names[..] {
-                [rest @ .., last] if !rest.is_empty() => format!("{} and {last} report", rest.join(", ")),
-                only => format!("{} reports", only.concat()),
-            };
-            Problem::new(format!("{who} that {reason}"), remedy)
+            let verb = if names.len() == 1 { "reports" } else { "report" };
+            Problem::new(format!("{} {verb} that {reason}", listed(names.into_iter(), "and")), remedy)
         });
         problems.collect()
     }
@@ -99,46 +97,47 @@ impl Ensemble<'_> {
             is_repeated(ServingState::Leading).then(|| Problem::new("more than one server claims to lead", remedy))
         }
     }
-}
 
-/// The server's own account of a problem that no election will solve: a fault, or a wait for the operator.
-pub(super) fn needing_operator(server: &Server) -> Option<Problem> {
-    let health = server.health()?;
-    let needs_decision = health.explanation().is_some_and(|explanation| explanation.wait == Wait::Decision);
-    let remedy = health.remedy().filter(|_| needs_decision || health.state.is_fault())?;
-    Some(match health.state {
-        State::Diverged => Problem::new(format!("{} has diverged", server.name), remedy),
-        _ => Problem::new(format!("{} reports that {}", server.name, health.reason()), remedy),
-    })
-}
-
-/// Why the server does not accept writes.
-fn of_finding(server: &Server) -> Option<Problem> {
-    let Server { name, host, .. } = server;
-    let of_state = |health: &Health| match health.state {
-        state if state.accepts_writes() => None,
-        State::Starting => Some(("is loading its data", "Wait. Its log shows the progress.".to_owned())),
-        State::Stopping => Some(("is shutting down", format!("Start {name} again."))),
-        State::Synchronizing => {
-            Some(("is catching up with the leader", "Wait. If this lasts, check its disk and initLimit.".to_owned()))
-        }
-        _ => Some((
-            "is not connected to the leader",
-            format!("Check the log of {name}, and that it can reach the leader."),
-        )),
-    };
-    if let Some(problem) = needing_operator(server) {
-        return Some(problem);
+    /// The server's own account of a problem that no election will solve: a fault, or a wait for the operator.
+    pub(super) fn needing_operator(&self, server: &Server) -> Option<Problem> {
+        let health = server.health()?;
+        let needs_decision = health.explanation().is_some_and(|explanation| explanation.wait == Wait::Decision);
+        let remedy = self.remedy(server).filter(|_| needs_decision || health.state.is_fault())?;
+        Some(match health.state {
+            State::Diverged => Problem::new(format!("{} has diverged", server.name), remedy),
+            _ => Problem::new(format!("{} reports that {}", server.name, health.reason()), remedy),
+        })
     }
-    let (problem, remedy) = match &server.finding {
-        Finding::Reported(_, health) => of_state(health)?,
-        Finding::Inferred(state) => of_state(&Health::new(*state))?,
-        Finding::Silent => ("does not respond", format!("Check whether {name} on {host} is paused or overloaded.")),
-        Finding::Down => ("is down", format!("Start {name} on {host}. If it is running, check the network to it.")),
-        Finding::Unreachable => {
-            ("is unreachable", "Start the server. If it is running, check the network to it.".into())
+
+    /// Why the server does not accept writes.
+    fn of_finding(&self, server: &Server) -> Option<Problem> {
+        let Server { name, host, .. } = server;
+        let of_state = |health: &Health| match health.state {
+            state if state.accepts_writes() => None,
+            State::Starting => Some(("is loading its data", "Wait. Its log shows the progress.".to_owned())),
+            State::Stopping => Some(("is shutting down", format!("Start {name} again."))),
+            State::Synchronizing => Some((
+                "is catching up with the leader",
+                "Wait. If this lasts, check its disk and initLimit.".to_owned(),
+            )),
+            _ => Some((
+                "is not connected to the leader",
+                format!("Check the log of {name}, and that it can reach the leader."),
+            )),
+        };
+        if let Some(problem) = self.needing_operator(server) {
+            return Some(problem);
         }
-        Finding::Unknown => return None,
-    };
-    Some(Problem::new(format!("{name} {problem}"), remedy))
+        let (problem, remedy) = match &server.finding {
+            Finding::Reported(_, health) => of_state(health)?,
+            Finding::Inferred(state) => of_state(&Health::new(*state))?,
+            Finding::Silent => ("does not respond", format!("Check whether {name} on {host} is paused or overloaded.")),
+            Finding::Down => ("is down", format!("Start {name} on {host}. If it is running, check the network to it.")),
+            Finding::Unreachable => {
+                ("is unreachable", "Start the server. If it is running, check the network to it.".into())
+            }
+            Finding::Unknown => return None,
+        };
+        Some(Problem::new(format!("{name} {problem}"), remedy))
+    }
 }

@@ -84,10 +84,14 @@ impl Server {
 /// Lists members for use in a sentence, such as "servers 2, 3 and 5" or "server 2 or 3".
 pub(super) fn names<'a>(servers: impl Iterator<Item = &'a Server>, conjunction: &str) -> String {
     let ids: Vec<_> = servers.filter_map(|server| Some(server.id?.0.to_string())).collect();
-    let noun = if conjunction == "or" { "server" } else { "servers" };
-    match &ids[..] {
-        [only] => format!("server {only}"),
-        [rest @ .., last] => format!("{noun} {} {conjunction} {last}", rest.join(", ")),
-        [] => String::new(),
+    let noun = if conjunction == "or" || ids.len() == 1 { "server" } else { "servers" };
+    format!("{noun} {}", listed(ids.iter().map(String::as_str), conjunction))
+}
+
+/// Joins words for use in a sentence, such as "a, b and c".
+pub(super) fn listed<'a>(words: impl Iterator<Item = &'a str>, conjunction: &str) -> String {
+    match &Vec::from_iter(words)[..] {
+        [rest @ .., last] if !rest.is_empty() => format!("{} {conjunction} {last}", rest.join(", ")),
+        only => only.concat(),
     }
 }

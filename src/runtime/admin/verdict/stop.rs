@@ -22,7 +22,7 @@ impl CanStop {
     /// Judges the stop of member `id`. `servers` must include every member, with its id.
     pub fn of(servers: &[Server], membership: &Membership, id: ServerId) -> Self {
         // The leader's word counts for a voter that was not asked, unless a silent address may be that voter's.
-        let is_complete = Ensemble { servers, membership: None }.has_all_voters()
+        let is_complete = Ensemble { servers, membership: None, is_alone: false }.has_all_voters()
             && servers.iter().all(|server| server.id.is_some() || server.role().is_some());
         let others = || servers.iter().filter(|server| server.is_voter && server.id != Some(id));
         let is_unknown = |server: &&Server| server.finding == Finding::Unknown && !is_complete;

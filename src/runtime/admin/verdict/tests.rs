@@ -3,7 +3,7 @@ use zoo_core::replica::message::ServingState;
 use zoo_core::wire::trust::Trust;
 
 use super::*;
-use crate::admin::diagnosis::{Diagnosis, Explanation, Wait};
+use crate::admin::diagnosis::{Diagnosis, Explanation, START_OR_INITIALIZE, Wait};
 use crate::admin::health::{Health, LAG_MAX, State, Warning};
 
 fn reported(health: Health) -> Finding {
@@ -52,7 +52,11 @@ fn of_addresses(findings: &[Finding]) -> String {
 fn a_verdict_claims_only_what_is_known() {
     let leader =
         |synced| reported(Health { synced_voters: Some(synced), ..with(ServingState::Leading, State::Serving) });
-    assert_eq!(of_addresses(&[leader(3)]), "healthy: 3 of 3 voters are in the quorum");
+    assert_eq!(
+        of_addresses(&[leader(3), Finding::Unknown]),
+        "unknown: clients can write, but server 2 could not be asked"
+    );
+    assert!(of_addresses(&[leader(3)]).starts_with("unknown: "), "the others may have warnings");
     assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
     assert_eq!(
         of_addresses(&vec![
@@ -64,7 +68,7 @@ fn a_verdict_claims_only_what_is_known() {
     assert_eq!(of_addresses(&[leader(3), Finding::Unreachable]), "degraded: server 2 is unreachable");
     assert_eq!(
         of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Finding::Unreachable]),
-        "unavailable: none of these servers is in a quorum; the ensemble has 5 voters"
+        "unknown: no server that answered accepts writes, but the others could not be asked"
     );
     let follower = || serving(ServingState::Following);
     assert_eq!(of_members(&[leader(2), follower(), follower()]).level, Level::Degraded);
@@ -158,11 +162,7 @@ fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
         reported(Health { diagnosis, ..Health::new(State::Electing) })
     };
     let looking = reported(Health::new(State::Electing));
-    for [second, third] in [
-        [serving(ServingState::Leading), serving(ServingState::Following)],
-        [looking, Finding::Down],
-        [Finding::Down, Finding::Down],
-    ] {
+    for [second, third] in [[looking, Finding::Down], [Finding::Down, Finding::Down]] {
         let text = |wait| {
             let verdict = of_members(&[waiting(wait), second.clone(), third.clone()]);
             format!("{} {}", verdict.headline(), verdict.advice.join(" "))
@@ -172,6 +172,43 @@ fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
         assert!(!decision.contains("election"), "no election will help: {decision}");
         assert!(!text(Wait::Election).contains("odd"));
     }
+}
+
+#[test]
+fn a_members_own_remedy_is_given_only_if_the_others_confirm_its_view() {
+    use Finding::{Unknown, Unreachable};
+    let member = |id, health| reported(Health { id: Some(ServerId(id)), voters: Some(3), ..health });
+    let waiting = |id, wait, remedy: &str, warnings| {
+        let explanation = Some(Explanation { wait, reason: "it is odd".to_owned(), remedy: remedy.to_owned() });
+        let waits_for = (1..=3).filter(|other| *other != id).map(ServerId).collect();
+        let diagnosis = Some(Diagnosis { trust: Trust::Empty, waits_for, explanation });
+        member(id, Health { diagnosis, warnings, ..Health::new(State::Electing) })
+    };
+    let (leader, follower) = (
+        |state| member(2, with(ServingState::Leading, state)),
+        member(3, with(ServingState::Following, State::Serving)),
+    );
+    let electing = |id| waiting(id, Wait::Election, "Run recover.", Vec::new());
+    for (wait, own) in [(Wait::Election, "Run recover."), (Wait::Decision, START_OR_INITIALIZE)] {
+        for (others, expected, is_certain) in [
+            ([leader(State::Serving), follower.clone()], "The other members have a leader", true),
+            ([leader(State::MemoryFull), Unknown], "The other members have a leader", true),
+            ([Unknown, Unknown], "Change nothing", false),
+            ([electing(2), electing(3)], "The voters are running", true),
+            ([Unreachable, Unreachable], own, true),
+            ([leader(State::LeaseOverdue), Unreachable], own, true),
+        ] {
+            let servers = servers(&[[waiting(1, wait, own, Vec::new())].as_slice(), &others].concat());
+            let verdict = Verdict::of(&servers, None);
+            assert!(
+                verdict.remedies[0].as_ref().unwrap().starts_with(expected) && verdict.is_certain == is_certain,
+                "{verdict:?}"
+            );
+            assert!(expected == own || !format!("{verdict:?}").contains(START_OR_INITIALIZE), "{verdict:?}");
+        }
+    }
+    let full = waiting(1, Wait::Election, "Run recover.", vec![Warning::DiskFull]);
+    assert_eq!(Verdict::of(&servers(&[full, leader(State::Serving), follower]), None).remedies, [None, None, None]);
 }
 
 #[test]

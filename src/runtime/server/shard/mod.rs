@@ -126,8 +126,8 @@ pub(super) struct SharedState {
     pub(super) configuration: Mutex<Option<Arc<Membership>>>,
     /// The metrics of the HTTP interfaces, for `mntr`. Unset if the server has no HTTP interface.
     pub(super) http_metrics: OnceLock<Arc<Mutex<Metrics>>>,
-    /// The response to `admp`. Unset if the server has no admin port.
-    pub(super) admin_port: OnceLock<Arc<str>>,
+    /// How `admp` identifies the admin port. Unset if the server has no admin port.
+    pub(super) admin_port: OnceLock<serde_json::Value>,
 }
 
 impl SharedState {

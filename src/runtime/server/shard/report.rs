@@ -259,7 +259,10 @@ impl Host {
             trace_mask: shared.trace_mask.load(Ordering::Relaxed),
             ..Status::default()
         };
-        if matches!(command, FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Mntr) {
+        if matches!(
+            command,
+            FourLetterCommand::Srvr | FourLetterCommand::Stat | FourLetterCommand::Mntr | FourLetterCommand::Admp
+        ) {
             status.health = Some(shared.health().without_names());
         }
         if admin::needs(command).monitor {

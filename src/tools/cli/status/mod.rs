@@ -42,7 +42,7 @@ struct Outcome {
 impl Outcome {
     const fn code(&self) -> u8 {
         match (&self.stop, self.verdict.level) {
-            (_, Level::Unavailable) => EXIT_UNAVAILABLE,
+            (_, Level::Unavailable) if self.verdict.is_certain => EXIT_UNAVAILABLE,
             (Some((_, CanStop::Yes(_))), _) => 0,
             (Some((_, CanStop::No(_))), _) | (None, Level::Degraded) => EXIT_FAILED,
             (None, Level::Healthy) if self.verdict.is_certain => 0,
@@ -92,22 +92,16 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }
-        // If nothing works, the named servers' own reasons say more than a list of members that could not be asked.
-        if args.can_stop.is_none() && Verdict::of(&survey.servers(), None).level == Level::Unavailable {
-            survey.answers.retain(|answer| answer.is_named || answer.health().is_some());
-        }
     }
     let servers = survey.servers();
-    let mut verdict = Verdict::of(&servers, None);
-    if args.alone && !verdict.is_certain {
-        let reasons = vec!["the named servers are in service; others were not asked".to_owned()];
-        verdict = Verdict { is_certain: true, reasons, advice: Vec::new(), ..verdict };
-    }
+    let verdict = if args.alone { Verdict::of_only(&servers) } else { Verdict::of(&servers, None) };
     let is_standalone =
         servers.iter().any(|own| own.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
     let stop = |id: ServerId| match &survey.membership {
         Some(all) if !all.members.contains_key(&id) => Err(format!("--can-stop: the ensemble has no server {}", id.0)),
-        _ if verdict.level == Level::Unavailable => Ok((id, CanStop::No("clients cannot write even now".to_owned()))),
+        _ if verdict.level == Level::Unavailable && verdict.is_certain => {
+            Ok((id, CanStop::No("clients cannot write even now".to_owned())))
+        }
         _ if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
         Some(membership) => Ok((id, CanStop::of(&servers, membership, id))),
         None => Ok((id, CanStop::Unknown("the members could not be found; name an admin port".to_owned()))),

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 use zoo_core::replica::message::ServingState;
+use zoo_runtime::admin::backup::BackupStatus;
 use zoo_runtime::admin::health::{Health, State};
-use zoo_runtime::admin::verdict::{CanStop, Port, Verdict};
+use zoo_runtime::admin::verdict::{CanStop, Verdict};
 
 use super::Outcome;
 use crate::cli::survey::Answer;
@@ -13,9 +14,8 @@ use crate::common::columns::{aligned, printable};
 
 const HEADINGS: [&str; 10] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "QUOTA", "IO", "NOTE"];
 
-/// The remedy if a client port gives no reason.
-const NO_REASON: &str = "To see the reason, ask the admin port, or add mntr to 4lw.commands.whitelist. An Apache server \
-    gives its reason only in its log.";
+/// The remedy if a server gives no reason.
+const NO_REASON: &str = "Read the server's log. Apache's server gives the reason only there.";
 
 /// One row for each server, then its details, the remedies and the verdict.
 pub(super) fn table(outcome: &Outcome) -> String {
@@ -28,7 +28,7 @@ pub(super) fn table(outcome: &Outcome) -> String {
         lines.extend(details);
     }
     let advice = verdict.advice.iter().filter(|_| !verdict.is_certain).cloned();
-    lines.extend(remedies(answers).into_iter().chain(advice).flat_map(|remedy| [String::new(), remedy]));
+    lines.extend(remedies(answers, verdict).into_iter().chain(advice).flat_map(|remedy| [String::new(), remedy]));
     lines.extend(std::iter::once(String::new()).chain(conclusion(outcome)));
     printable(&lines)
 }
@@ -51,7 +51,9 @@ const fn name(verdict: &Verdict) -> &'static str {
 fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
     let reports = || answers.iter().filter_map(|answer| Some((&answer.address, answer.health()?)));
     let backups = reports().filter_map(|(address, health)| {
-        let mut backup = health.backup.clone()?;
+        // Right after a start, the server has yet to read the archive.
+        let is_news = |it: &BackupStatus| it.restorable.is_some() || it.is_late() || it.error.is_some() || it.gaps > 0;
+        let mut backup = health.backup.clone().filter(is_news)?;
         // The verdict names a lasting error once for all servers.
         backup.error.take_if(|error| verdict.reasons.iter().any(|reason| reason.ends_with(error.as_str())));
         Some(format!("{address} backup: {backup}"))
@@ -68,15 +70,12 @@ fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
 }
 
 /// One line for each remedy, with the servers to which it applies.
-fn remedies(answers: &[Answer]) -> Vec<String> {
+fn remedies(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
     let mut servers = BTreeMap::<&str, Vec<String>>::new();
-    for Answer { address, report, .. } in answers {
-        let Ok((port, health)) = report else { continue };
-        let has_no_reason = *port == Port::Client && health.state == State::NotServing && health.diagnosis.is_none();
-        let mut remedies = Vec::from_iter(if has_no_reason { Some(NO_REASON) } else { health.remedy() });
-        for warning in &health.warnings {
-            remedies.push(warning.remedy());
-        }
+    for (Answer { address, report, .. }, remedy) in answers.iter().zip(&verdict.remedies) {
+        let Ok((_, health)) = report else { continue };
+        let remedy = remedy.as_deref().or_else(|| (health.state == State::NotServing).then_some(NO_REASON));
+        let remedies = remedy.into_iter().chain(health.warnings.iter().map(|warning| -> &str { warning.remedy() }));
         for remedy in remedies {
             servers.entry(remedy).or_default().push(address.to_string());
         }
@@ -92,7 +91,8 @@ fn row(answer: &Answer) -> [String; 10] {
     let note = match &answer.report {
         Ok((_, health)) => {
             let reason = (!health.state.is_ready()).then(|| health.reason());
-            let warnings = health.warnings.iter().map(|warning| warning.reason().to_owned());
+            let warnings =
+                health.warnings.iter().map(|warning| warning.reason_when(health.has_expired_certificate).to_owned());
             reason.map(str::to_owned).into_iter().chain(warnings).collect::<Vec<_>>().join("; ")
         }
         Err(miss) => miss.texts().1.to_owned(),
@@ -114,18 +114,22 @@ fn row(answer: &Answer) -> [String; 10] {
 /// Formats the status as one JSON object. Each server's entry has the same keys as the `/health/ready` response, plus
 /// `address`. The members that the operator has not named are in `others`.
 pub(super) fn json(Outcome { survey, verdict, stop }: &Outcome) -> String {
-    let server = |answer: &Answer| {
+    let server = |(answer, remedy): (&Answer, &Option<String>)| {
         let mut object =
             answer.health().unwrap_or(&Health { id: answer.id, ..Health::new(State::NotServing) }).to_json();
         if let Err(miss) = &answer.report {
             (object["live"], object["state"], object["reason"]) =
                 (json!(false), json!(miss.texts().0), json!(miss.texts().1));
         }
+        object["remedy"] = json!(remedy);
         object["address"] = json!(answer.address.to_string());
         object
     };
-    let servers =
-        |is_named| survey.answers.iter().filter(|own| own.is_named == is_named).map(server).collect::<Vec<_>>();
+    let servers = |is_named| {
+        Vec::from_iter(
+            survey.answers.iter().zip(&verdict.remedies).filter(|(answer, _)| answer.is_named == is_named).map(server),
+        )
+    };
     let can_stop = stop.as_ref().map(|(id, stop)| {
         let (answer, reason) = match stop {
             CanStop::Yes(why) => (Some(true), why),

@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Map, Value, from_value};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::ServingState;
@@ -23,6 +23,41 @@ use crate::http::console::{OwnPorts, Target};
 
 pub(super) const TIMED_OUT: &str = "no response in time";
 
+/// A TLS record with an empty ClientHello. A TLS port answers it with an alert.
+const EMPTY_HELLO: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
+const TLS_ALERT: &str = "\x15\x03";
+
+/// Why an address gave no report.
+#[derive(Clone, Debug)]
+pub(in crate::cli) enum Miss {
+    /// Nothing accepts connections there, or nothing answers.
+    Unreachable(String),
+    /// There is no way to ask it from here, so it may be healthy.
+    Unknown(String),
+}
+
+impl Miss {
+    /// A state for scripts, and the reason.
+    pub(in crate::cli) fn texts(&self) -> (&'static str, &str) {
+        match self {
+            Self::Unreachable(reason) => ("unreachable", reason),
+            Self::Unknown(reason) => ("unknown", reason),
+        }
+    }
+}
+
+impl From<String> for Miss {
+    fn from(reason: String) -> Self {
+        Self::Unreachable(reason)
+    }
+}
+
+impl From<Miss> for String {
+    fn from(miss: Miss) -> Self {
+        miss.texts().1.to_owned()
+    }
+}
+
 /// What one member knows about its ensemble.
 pub(super) struct View {
     pub(super) id: Option<ServerId>,
@@ -38,7 +73,7 @@ pub(super) struct Server {
 }
 
 impl Server {
-    pub(super) fn ask(&self) -> Result<(Port, Health), String> {
+    pub(super) fn ask(&self) -> Result<(Port, Health), Miss> {
         // The port may be a client port or an HTTP port. Try `srvr` first, because an HTTP request to a client port
         // makes Apache log a warning. Every client port allows `srvr`. An HTTP server rejects it at once, because of
         // the trailing newline.
@@ -47,27 +82,38 @@ impl Server {
             return Ok((Port::Admin, self.ask_admin_port()?));
         }
         let mut health = Health::from_srvr(&response).ok_or_else(|| self.unexpected(&response))?;
-        let is_ours = Srvr::parse(&response).and_then(|srvr| srvr.version).is_some_and(|it| it.contains("zoo-server"));
-        if is_ours {
-            health.io = field(&self.send("envi").unwrap_or_default(), "zoo.io=").map(str::to_owned);
+        // One response has the whole report, whatever the whitelist allows.
+        if let Some(own) =
+            self.admp(&response).ok().and_then(|mut told| from_value::<Health>(told.remove("health")?).ok())
+        {
+            let connections = own.connections.map(|count| count.saturating_sub(1));
+            return Ok((Port::Client, Health { connections, ..own }));
         }
         if health.role.is_some_and(|role| role != ServingState::Standalone) {
             // Ignore failures of `conf` and `mntr`: the server's whitelist may not allow these commands.
             add_conf(&mut health, &self.send("conf").unwrap_or_default());
         }
-        if is_ours || health.role != Some(ServingState::Standalone) {
-            add_mntr(&mut health, &self.send("mntr").unwrap_or_default());
+        if health.role == Some(ServingState::Leading) {
+            let mntr = self.send("mntr").unwrap_or_default();
+            health.synced_voters = synced_voters(field(&mntr, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
         }
         Ok((Port::Client, health))
     }
 
-    /// Asks this client port where its admin port is, and that port for the server's health.
-    pub(super) fn find_admin_port(&self) -> Result<(HostPort, Health), String> {
+    /// The response to our own command, from the server that has sent this response to `srvr`.
+    fn admp(&self, srvr: &str) -> Result<Map<String, Value>, String> {
         // Apache logs a warning for a command that it does not know.
-        if Srvr::parse(&self.send("srvr")?).and_then(|srvr| srvr.version).is_some_and(|it| !it.contains("zoo-server")) {
+        if Srvr::parse(srvr).and_then(|srvr| srvr.version).is_some_and(|it| !it.contains("zoo-server")) {
             return Err("this is Apache's server, which lacks the command".to_owned());
         }
-        let told: Value = serde_json::from_str(&self.send("admp")?).map_err(|_| "this is not a current zoo-server")?;
+        serde_json::from_str(&self.send("admp")?).map_err(|_| "this is not a current zoo-server".to_owned())
+    }
+
+    /// Asks this client port where its admin port is, and that port for the server's health.
+    pub(super) fn find_admin_port(&self) -> Result<(HostPort, Health), String> {
+        let mut told = self.admp(&self.send("srvr")?)?;
+        told.remove("health");
+        let told = Value::Object(told);
         let bound: Option<SocketAddr> = told["address"].as_str().and_then(|address| address.parse().ok());
         let bound = bound.ok_or("it has no admin port; see admin.enableServer and admin.serverPort")?;
         let mut addresses = vec![bound];
@@ -82,11 +128,11 @@ impl Server {
             let admin = self.at(HostPort { host, port: bound.port() });
             // With mapped ports, or on our own loopback, this can be a stranger. It must get no password and no command.
             match admin.get("/admp") {
-                Ok(own) if own == told => return admin.ask_admin_port().map(|health| (admin.address, health)),
-                other => problem = problem.or_else(|| other.err()),
+                Ok(own) if own == told => return Ok((admin.address.clone(), admin.ask_admin_port()?)),
+                other => problem = problem.or_else(|| other.err().map(String::from)),
             }
         }
-        let problem = problem.as_deref().unwrap_or("another server answers there, or it needs TLS");
+        let problem = problem.as_deref().unwrap_or("another server answers there");
         Err(format!("cannot reach its admin port {bound} from here: {problem}"))
     }
 
@@ -95,14 +141,14 @@ impl Server {
         Self { address, credentials: self.credentials.clone(), timeout: self.timeout }
     }
 
-    pub(super) fn ask_admin_port(&self) -> Result<Health, String> {
-        if let Ok(health) = serde_json::from_value(self.get("/health/ready")?) {
+    pub(super) fn ask_admin_port(&self) -> Result<Health, Miss> {
+        if let Ok(health) = from_value(self.get("/health/ready")?) {
             return Ok(health);
         }
         // No health report came back, so this may be Apache's admin server, which has no health endpoints. Get the
         // information from its admin commands instead.
         let mut health = parse_server_stats(&self.get("/commands/server_stats")?)
-            .ok_or("this HTTP server is not a ZooKeeper admin server")?;
+            .ok_or_else(|| Miss::Unknown("this HTTP server is not a ZooKeeper admin server".to_owned()))?;
         let command = |name: &str| self.get(&format!("/commands/{name}")).unwrap_or_default();
         if health.role.is_some_and(|role| role != ServingState::Standalone) {
             health.id = command("configuration")["server_id"].as_i64().map(ServerId);
@@ -159,37 +205,53 @@ impl Server {
         Some((ids.first().copied().filter(|_| ids.len() == 1), membership))
     }
 
-    fn get(&self, path: &str) -> Result<Value, String> {
+    fn get(&self, path: &str) -> Result<Value, Miss> {
         self.http(path, None, None)
     }
 
     /// Sends a `GET`, or a `POST` with a body. Returns the response body as JSON, or null if it is not JSON. The request uses
     /// HTTP/1.0, so that the body is not chunked and simply ends when the connection closes.
-    pub(super) fn http(&self, path: &str, authorization: Option<&str>, body: Option<&str>) -> Result<Value, String> {
+    pub(super) fn http(&self, path: &str, authorization: Option<&str>, body: Option<&str>) -> Result<Value, Miss> {
         let mut request = format!("{} {path} HTTP/1.0\r\nHost: {}\r\n", body.map_or("GET", |_| "POST"), self.address);
         request.extend(authorization.map(|value| format!("Authorization: {value}\r\n")));
         request +=
             &body.map_or_else(|| "\r\n".to_owned(), |body| format!("Content-Length: {}\r\n\r\n{body}", body.len()));
         let response = self.send(&request)?;
+        if !response.starts_with("HTTP/") {
+            return Err(self.unexpected(&response));
+        }
         Ok(response.split_once("\r\n\r\n").and_then(|(_, body)| serde_json::from_str(body).ok()).unwrap_or_default())
     }
 
-    fn send(&self, request: &str) -> Result<String, String> {
-        client::exchange(&self.address, request.as_bytes(), self.credentials.tls.as_ref(), self.timeout).map_err(
-            |error| match error.kind() {
-                ErrorKind::WouldBlock | ErrorKind::TimedOut => TIMED_OUT.to_owned(),
-                ErrorKind::ConnectionRefused => "connection refused".to_owned(),
-                ErrorKind::ConnectionReset => self.unexpected(""),
-                _ => error.to_string(),
+    fn send(&self, request: &str) -> Result<String, Miss> {
+        use ErrorKind::{
+            BrokenPipe, ConnectionRefused, ConnectionReset, InvalidData, TimedOut, UnexpectedEof, WouldBlock,
+        };
+        match client::exchange(&self.address, request.as_bytes(), self.credentials.tls.as_ref(), self.timeout) {
+            Ok(response) => Ok(response),
+            Err(error) => match error.kind() {
+                ConnectionReset | BrokenPipe => Ok(String::new()),
+                WouldBlock | TimedOut => Err(Miss::Unreachable(TIMED_OUT.to_owned())),
+                ConnectionRefused => Err(Miss::Unreachable("connection refused".to_owned())),
+                // TLS has failed, so something runs there.
+                InvalidData | UnexpectedEof => Err(Miss::Unknown(error.to_string())),
+                _ => Err(Miss::Unreachable(error.to_string())),
             },
-        )
+        }
     }
 
-    fn unexpected(&self, response: &str) -> String {
-        let problem = if response.is_empty() { "connection closed without a response" } else { "unexpected response" };
-        let hint =
-            if self.credentials.tls.is_none() { "; if the port requires TLS, use --tls or --cacert" } else { "" };
-        format!("{problem}{hint}")
+    /// A server also closes connections at its limits, and so does a proxy whose server is down. So this tests for TLS.
+    fn unexpected(&self, response: &str) -> Miss {
+        let is_alert = |response: &str| response.starts_with(TLS_ALERT);
+        let wants_tls =
+            || client::exchange(&self.address, EMPTY_HELLO, None, self.timeout).is_ok_and(|it| is_alert(&it));
+        Miss::Unknown(String::from(match response {
+            _ if self.credentials.tls.is_none() && (is_alert(response) || response.is_empty() && wants_tls()) => {
+                "the port requires TLS; use --tls or --cacert"
+            }
+            "" => "connection closed without a response; the server's log may say why",
+            _ => "unexpected response",
+        }))
     }
 }
 
@@ -200,13 +262,6 @@ fn add_conf(health: &mut Health, text: &str) {
 
 fn parse_membership(conf: &str) -> Option<Membership> {
     Membership::parse_text(conf.split_once("membership: \n")?.1).ok()
-}
-
-fn add_mntr(health: &mut Health, text: &str) {
-    if health.role == Some(ServingState::Leading) {
-        health.synced_voters = synced_voters(field(text, "zk_synced_followers\t").and_then(|n| n.parse().ok()));
-    }
-    health.add_mntr(text);
 }
 
 fn parse_server_stats(object: &Value) -> Option<Health> {

@@ -23,7 +23,7 @@ use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::os::net::resolver;
 
-use self::ask::{Server, TIMED_OUT};
+use self::ask::{Miss, Server, TIMED_OUT};
 use crate::common::connect::{ConnectArgs, Credentials, ServerArgs};
 use crate::common::units::parse_timeout;
 
@@ -71,25 +71,6 @@ pub(super) struct Answer {
     admin: Option<Result<HostPort, String>>,
 }
 
-/// Why an address gave no report.
-#[derive(Clone, Debug)]
-pub(super) enum Miss {
-    /// The server was asked.
-    Unreachable(String),
-    /// There is no way to ask it from here, so it may be healthy.
-    Unknown(String),
-}
-
-impl Miss {
-    /// A state for scripts, and the reason.
-    pub(super) fn texts(&self) -> (&'static str, &str) {
-        match self {
-            Self::Unreachable(reason) => ("unreachable", reason),
-            Self::Unknown(reason) => ("unknown", reason),
-        }
-    }
-}
-
 impl Answer {
     pub(super) fn health(&self) -> Option<&Health> {
         self.report.as_ref().ok().map(|(_, health)| health)
@@ -128,18 +109,12 @@ impl Survey {
         let reports = survey.in_parallel(addresses.iter().map(|address| (address, Server::ask)));
         for (address, report) in addresses.iter().cloned().zip(reports) {
             let id = report.as_ref().ok().and_then(|(_, health)| health.id);
-            survey.answers.push(Answer {
-                address,
-                id,
-                is_named: true,
-                report: report.map_err(Miss::Unreachable),
-                admin: None,
-            });
+            survey.answers.push(Answer { address, id, is_named: true, report, admin: None });
         }
         survey
     }
 
-    /// Replaces the reports of client ports, from this answer on, with those of their admin ports, which tell more.
+    /// Finds the admin ports of the client ports, from this answer on. They know the members, and may name clients and znodes.
     pub(super) fn find_admin_ports(&mut self, first: usize) {
         let is_brief = |answer: &Answer| matches!(answer.report, Ok((Port::Client, _)));
         let brief = self.answers[first..].iter().filter(|own| is_brief(own));
@@ -165,24 +140,22 @@ impl Survey {
         }
         // A name that does not resolve here says nothing about the member.
         let ask = |server: &Server| match resolver::lookup_blocking(&server.address.host, server.address.port) {
-            Ok(_) => Ok(server.ask().map_err(Miss::Unreachable)),
-            Err(_) => Ok(Err(Miss::Unknown("its name has no address here".to_owned()))),
+            Ok(_) => server.ask(),
+            Err(_) => Err(Miss::Unknown("its name has no address here".to_owned())),
         };
         let is_new = |address: &&HostPort| self.answers.iter().all(|answer| answer.address != **address);
         let new: Vec<_> = jobs.iter().flat_map(|(_, ports)| ports).filter(is_new).collect();
         let reports = self.in_parallel(new.iter().map(|address| (*address, ask)));
         let reports: Vec<_> = new.into_iter().zip(reports).collect();
         for (member, ports) in &jobs {
-            let mut found = reports.iter().filter(|(address, _)| ports.contains(address)).map(|(address, report)| {
-                let report = report.clone().unwrap_or_else(|problem| Err(Miss::Unreachable(problem)));
-                Answer {
+            let mut found =
+                reports.iter().filter(|(address, _)| ports.contains(address)).map(|(address, report)| Answer {
                     address: (*address).clone(),
                     id: Some(member.id),
                     is_named: false,
-                    report: checked(report, member.id),
+                    report: checked(report.clone(), member.id),
                     admin: None,
-                }
-            });
+                });
             // If the only missing member has no known port, a named address that is out of service is taken for its own.
             let is_own = |answer: &Answer| match &ports[..] {
                 [] => jobs.len() == 1 && answer.health().is_none_or(|health| !health.state.accepts_writes()),
@@ -304,10 +277,10 @@ impl Survey {
     }
 
     /// Runs each job with the server at its address.
-    fn in_parallel<'a, T: Send + 'static>(
+    fn in_parallel<'a, T: Send + 'static, E: From<String> + Send + 'static>(
         &self,
-        jobs: impl Iterator<Item = (&'a HostPort, impl FnOnce(&Server) -> Result<T, String> + Send + 'static)>,
-    ) -> Vec<Result<T, String>> {
+        jobs: impl Iterator<Item = (&'a HostPort, impl FnOnce(&Server) -> Result<T, E> + Send + 'static)>,
+    ) -> Vec<Result<T, E>> {
         let deadline = Instant::now() + self.timeout;
         let mut started = Vec::new();
         for (address, job) in jobs {
@@ -321,7 +294,7 @@ impl Survey {
         let finish = |receiver: std::io::Result<mpsc::Receiver<_>>| {
             let receiver = receiver.map_err(|error| format!("cannot start a thread: {error}"))?;
             let left = deadline.saturating_duration_since(Instant::now());
-            receiver.recv_timeout(left).unwrap_or_else(|_| Err(TIMED_OUT.to_owned()))
+            receiver.recv_timeout(left).unwrap_or_else(|_| Err(TIMED_OUT.to_owned().into()))
         };
         started.into_iter().map(finish).collect()
     }
