@@ -225,13 +225,13 @@ fn a_start_waits_for_the_writes_of_a_killed_process() -> TestResult {
         [|path| Storage::open(path).is_ok(), |path| ZookeeperServer::builder().data_dir(path).start().is_ok()];
     for start in starts {
         let directory = tempfile::tempdir()?;
-        let (ring, path) = (fs::File::open(&directory)?, directory.path().to_owned());
-        ring.lock()?;
+        let (holder, path) = (fs::File::open(&directory)?, directory.path().to_owned());
+        holder.lock()?;
         let (sender, started) = mpsc::channel();
         thread::spawn(move || sender.send(start(&path)));
         assert_eq!(started.recv_timeout(Duration::from_millis(500)), Err(mpsc::RecvTimeoutError::Timeout));
         assert!(fs::read_dir(&directory)?.count() <= 1, "only the lock file may exist");
-        ring.unlock()?;
+        holder.unlock()?;
         assert!(started.recv_timeout(PATIENCE)?);
     }
     Ok(())

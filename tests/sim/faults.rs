@@ -287,7 +287,10 @@ impl World {
     pub fn wipe(&mut self, server: usize) {
         self.trace(|| format!("server {server} is wiped"));
         let own = &mut self.servers[server];
-        (own.trust, own.current_epoch, own.accepted_epoch, own.log_copy) = (Trust::Empty, Epoch(0), Epoch(0), None);
+        own.trust = Trust::Empty;
+        own.current_epoch = Epoch(0);
+        own.accepted_epoch = Epoch(0);
+        own.log_copy = None;
         (own.device, own.rot) = (SimDisk::new(self.random.next_u64()), Rot::default());
         self.ledger.disk_states[server].lose();
         self.stats.wiped += 1;

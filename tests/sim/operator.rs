@@ -65,7 +65,9 @@ impl World {
         self.trace(|| format!("server {server} gets a volume: {trust:?}, {current_epoch:?}, {}", content.last()));
         let own = &mut self.servers[server];
         own.device = device.crash_image(0);
-        (own.trust, own.current_epoch, own.accepted_epoch) = (trust, current_epoch, accepted_epoch);
+        own.trust = trust;
+        own.current_epoch = current_epoch;
+        own.accepted_epoch = accepted_epoch;
         self.ledger.disk_states[server] = content;
         self.stats.attached += 1;
     }

@@ -126,7 +126,9 @@ impl World {
             if salvage::saved_epochs(disk)?.is_some_and(|saved| !saved.has_damaged_files()) {
                 own.rot.aside = Some(damaged);
             }
-            (own.trust, own.current_epoch, own.log_copy) = (Trust::Recovering, Epoch(0), None);
+            own.trust = Trust::Recovering;
+            own.current_epoch = Epoch(0);
+            own.log_copy = None;
             own.rot.is_interrupted = true;
             self.ledger.disk_states[server].lose();
             self.stats.damaged += 1;

@@ -82,7 +82,9 @@ impl World {
         let voters: Vec<usize> = (0..self.servers.len()).filter(|server| self.is_voter(*server)).collect();
         // The bounds are for a calm network. A late packet delays every step by more than the failover takes.
         let usual = self.plan.clone();
-        (self.plan.slow_per_mille, self.plan.loses_votes, self.plan.install_time) = (0, false, 0);
+        self.plan.slow_per_mille = 0;
+        self.plan.loses_votes = false;
+        self.plan.install_time = 0;
         self.plan.link_lag = usual.link_lag.min(5_000);
         self.clients.iter_mut().for_each(|client| client.is_retired = false);
         let earlier_epoch = self.leader().map(|leader| self.servers[leader].current_epoch);

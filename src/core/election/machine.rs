@@ -252,7 +252,9 @@ impl Election {
     pub fn start(&mut self, now: Instant, last_logged: Zxid, current_epoch: Epoch) {
         self.own.zxid = last_logged;
         self.own.peer_epoch = i64::from(current_epoch.0);
-        (self.trust, self.listening, self.vote_floor) = (Trust::Complete, None, None);
+        self.trust = Trust::Complete;
+        self.listening = None;
+        self.vote_floor = None;
         self.begin_round(now);
     }
 
@@ -261,7 +263,9 @@ impl Election {
     /// as it does after an election. If that fails, call [`Election::start`].
     pub fn designate(&mut self, leader: ServerId, last_logged: Zxid, current_epoch: Epoch) {
         (self.own.zxid, self.own.peer_epoch) = (last_logged, i64::from(current_epoch.0));
-        (self.trust, self.listening, self.vote_floor) = (Trust::Complete, None, None);
+        self.trust = Trust::Complete;
+        self.listening = None;
+        self.vote_floor = None;
         let vote = Vote { leader, election_epoch: self.round, state: ServerState::Looking, version: 0, ..self.own };
         self.decide(vote, &BTreeSet::new());
     }
@@ -810,7 +814,7 @@ impl Election {
         if vote.leader == self.options.my_id {
             return vote.election_epoch == self.round && self.initial().zxid != LOST;
         }
-        votes.get(&vote.leader).is_some_and(|own| own.state == ServerState::Leading)
+        votes.get(&vote.leader).is_some_and(|leaders| leaders.state == ServerState::Leading)
     }
 
     fn supporters(&self, votes: &BTreeMap<ServerId, Vote>, vote: &Vote) -> BTreeSet<ServerId> {

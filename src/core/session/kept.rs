@@ -48,6 +48,6 @@ impl Sessions {
 
     /// On a leader: gives the sessions of a learner's `former` link to its `new` one.
     pub fn replace_owner(&mut self, former: Owner, new: Owner) {
-        self.by_id.values_mut().filter(|own| own.owner == Some(former)).for_each(|own| own.owner = Some(new));
+        self.by_id.values_mut().filter(|kept| kept.owner == Some(former)).for_each(|kept| kept.owner = Some(new));
     }
 }

@@ -283,7 +283,9 @@ impl Sessions {
     pub fn begin_stepwise_close(&mut self, zxid: Zxid, id: SessionId) -> Option<Owner> {
         self.journal(zxid, id);
         let session = self.by_id.get_mut(&id)?;
-        (session.timeout_ms, session.granted_ms, session.closing) = (PARTLY_CLOSED_MS, PARTLY_CLOSED_MS, true);
+        session.timeout_ms = PARTLY_CLOSED_MS;
+        session.granted_ms = PARTLY_CLOSED_MS;
+        session.closing = true;
         session.queued_bucket = NO_BUCKET;
         session.owner
     }
@@ -615,7 +617,7 @@ fn live_session(
     match by_id.get_mut(&id) {
         None => Err(SessionError::Unknown),
         Some(session) if session.closing => Err(SessionError::Closing),
-        Some(session) if session.owner.is_some_and(|own| own != owner) => Err(SessionError::Moved),
+        Some(session) if session.owner.is_some_and(|present| present != owner) => Err(SessionError::Moved),
         Some(session) => Ok(session),
     }
 }

@@ -73,7 +73,8 @@ impl Shard {
     pub fn inbox_drained(&mut self) {
         self.lease.until = self.lease.offered;
         if mem::take(&mut self.lease.is_expired) {
-            for connection in self.connections.values_mut().filter(|own| own.sending == Sending::Withheld) {
+            for connection in self.connections.values_mut().filter(|connection| connection.sending == Sending::Withheld)
+            {
                 connection.sending = Sending::Ready;
                 connection.mark_dirty(&mut self.dirty);
             }

@@ -171,7 +171,9 @@ impl Shard {
         self.flush_dirty();
         let has_lost_leader = serving_state.is_leaderless() && !matches!(self.serving_state, ServingState::ReadOnly);
         let reason = if has_lost_leader { CloseReason::NoLeader } else { CloseReason::LeaderChanged };
-        (self.serving_state, self.since, self.version) = (serving_state, self.clock.now(), version);
+        self.serving_state = serving_state;
+        self.since = self.clock.now();
+        self.version = version;
         self.lease = LeaseCopy::new(serving_state);
         self.clients.window.expire();
         self.abort_all(Connection::has_asked_for_session, reason);

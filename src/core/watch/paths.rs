@@ -225,7 +225,10 @@ impl Paths {
 
     /// Removes a path that has no watchers.
     pub(super) fn release(&mut self, place: IndexEntry) {
-        self.index.find_entry(widen(place.hash), |own| *own == place).expect("a watched path is in the index").remove();
+        self.index
+            .find_entry(widen(place.hash), |indexed| *indexed == place)
+            .expect("a watched path is in the index")
+            .remove();
         let slot = place.slot;
         let bytes = std::mem::take(&mut self.entries[slot.0 as usize].path).len();
         self.text_bytes -= bytes;

@@ -187,7 +187,9 @@ fn dropping_a_watcher_removes_its_watches() {
     assert_eq!(received(&mut table, EventType::NodeDeleted, "/5"), [B]);
     table.drop_watcher(B);
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
+    assert!(
+        table.is_empty() && table.watcher_paths.iter().all(|paths| paths.slots.is_empty()) && table.paths.is_empty()
+    );
 }
 
 #[test]
@@ -200,7 +202,9 @@ fn a_watcher_whose_list_has_a_duplicate_slot_can_be_dropped() {
     // /c reuses the slot, which then appears in A's list twice.
     table.add("/c", WatchKind::Data, A);
     table.drop_watcher(A);
-    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
+    assert!(
+        table.is_empty() && table.watcher_paths.iter().all(|paths| paths.slots.is_empty()) && table.paths.is_empty()
+    );
 }
 
 #[test]
@@ -403,7 +407,9 @@ fn a_watcher_can_be_dropped_incrementally() {
     }
     assert!(table.drop_some(A, 100));
     table.drop_watcher(B);
-    assert!(table.is_empty() && table.watcher_paths.iter().all(|own| own.slots.is_empty()) && table.paths.is_empty());
+    assert!(
+        table.is_empty() && table.watcher_paths.iter().all(|paths| paths.slots.is_empty()) && table.paths.is_empty()
+    );
 }
 
 /// A recursive watch fires for a change to a descendant, as in Apache, even if the descendant's path is very long.

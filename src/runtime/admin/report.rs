@@ -267,7 +267,7 @@ pub fn zab_state(status: &Status, listen: Option<&HostPort>) -> Fields {
         "is_leader" => server.mode == ServingState::Leading,
         "quorum_address" => multiple_addresses(&quorum),
         "election_address" => multiple_addresses(&election),
-        "client_address" => own.as_ref().map(|own| client_address(own, listen)).unwrap_or_default(),
+        "client_address" => own.as_ref().map(|member| client_address(member, listen)).unwrap_or_default(),
         "voting" => own.as_ref().is_some_and(Member::is_participant),
         "last_zxid" => server.zxid.to_string(),
         "zab_epoch" => server.zxid.epoch().0,

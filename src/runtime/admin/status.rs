@@ -345,7 +345,10 @@ pub struct MonitorStatus {
 impl MonitorStatus {
     /// Replaces the counters, summaries and latencies.
     pub fn set_recorded(&mut self, Recorded { metrics, keyed, operations, stages }: Recorded) {
-        (self.metrics, self.keyed, self.operations, self.stages) = (metrics, keyed, operations, stages);
+        self.metrics = metrics;
+        self.keyed = keyed;
+        self.operations = operations;
+        self.stages = stages;
     }
 
     /// Adds back the values that `srst` has reset. The counters, summaries and latencies then cover the whole time

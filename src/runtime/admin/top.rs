@@ -142,7 +142,7 @@ impl Top {
             *sums = (sums.0.saturating_add(znodes), sums.1.saturating_add(bytes));
         }
         let subtrees = groups.into_iter().map(|(path, (znodes, bytes))| Subtree { path, znodes, bytes });
-        self.subtrees = heaviest(subtrees.collect(), |own| [own.znodes as f64, own.bytes as f64]);
+        self.subtrees = heaviest(subtrees.collect(), |subtree| [subtree.znodes as f64, subtree.bytes as f64]);
     }
 
     const fn tables(&mut self) -> [&mut Vec<Row>; 5] {

@@ -55,7 +55,7 @@ macro_rules! written_as {
 written_as! {
     millis: Duration => u64, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX), Duration::from_millis;
     seconds: Duration => u64, |time| time.as_secs(), Duration::from_secs;
-    optional_seconds: Option<Duration> => Option<u64>, |time| Some(time?.as_secs()), |own| own.map(Duration::from_secs);
+    optional_seconds: Option<Duration> => Option<u64>, |time| Some(time?.as_secs()), |seconds| seconds.map(Duration::from_secs);
     digit: bool => u8, u8::from, |digit| digit == 1;
     hex_zxid: Option<Zxid> => Option<String>, |zxid| Some(zxid?.to_string()), |text| parse_zxid(&text?);
     // The console also writes its own names, such as `syncing`.

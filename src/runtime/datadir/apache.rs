@@ -47,7 +47,7 @@ impl Locked<'_> {
             (found.snapshot.is_some() || zxid > Zxid::ZERO).then_some(OwnEnd { zxid, epochs: found.epochs, time_ms });
         let is_member = dir.recovery.is_member;
         let has_backup =
-            own.as_ref().is_some_and(|own| import_record::has_backup(&apache, origin.as_ref(), own, is_outdated));
+            own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, origin.as_ref(), ours, is_outdated));
         // An import that was cut short and then interrupted has left data that differs from Apache's.
         let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
         let decision = match import_record::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {

@@ -90,7 +90,7 @@ impl DataDir {
         }
         let comparison = locked.compare(preferred.is_some() || cut_at.is_some())?.ok_or(Error::NoApacheData)?;
         let is_own = matches!(comparison.decision, Decision::Own | Decision::OwnInDoubt);
-        let last = comparison.own.as_ref().map(|own| own.zxid);
+        let last = comparison.own.as_ref().map(|end| end.zxid);
         // Restoring the same backup again would begin another timeline.
         let is_restored =
             matches!(survey.intent, Some(Intent::Restore(Stage::Done { first, .. })) if Some(first) == last);
@@ -189,7 +189,7 @@ impl Locked<'_> {
             epochs.accepted = epochs.accepted.max(promise.accepted);
             epochs.trust = if promise.is_in_doubt { Trust::Recovering } else { epochs.trust };
         }
-        let replaces = comparison.own.as_ref().map(|own| own.zxid);
+        let replaces = comparison.own.as_ref().map(|end| end.zxid);
         record::save(&dir.layout, Intent::Import { replaces, promise }, None)?;
         self.set_replaced_aside()?;
         dir.restrict_access();

@@ -40,7 +40,7 @@ pub struct Layout {
 impl Layout {
     /// `dataDir` and `dataLogDir`.
     pub fn parents(&self) -> [&Path; 2] {
-        self.own().map(|own| own.parent().filter(|_| own.ends_with(FOLDER)).unwrap_or(own))
+        self.own().map(|folder| folder.parent().filter(|_| folder.ends_with(FOLDER)).unwrap_or(folder))
     }
 
     pub(super) fn own(&self) -> [&Path; 2] {

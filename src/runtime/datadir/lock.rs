@@ -48,7 +48,7 @@ pub struct DataDir {
     /// The limits that the server sets for its clients.
     pub limits: Limits,
     pub(crate) rules: Rules,
-    pub(crate) ring: disk::Options,
+    pub(crate) disk_options: disk::Options,
     pub(crate) fault: Option<Fault>,
     /// The options for recovery, at startup and after a truncation.
     pub(crate) recovery: recovery::Options,
@@ -189,13 +189,13 @@ impl Locked<'_> {
 
     /// Opens and tests the folders. The result keeps them locked.
     pub(super) fn open_folder(&self) -> Result<Folder, Error> {
-        let DataDir { layout, ring, fault, .. } = self.dir;
+        let DataDir { layout, disk_options, fault, .. } = self.dir;
         let (snapshot_folder, locks) = (Some(layout.snapshots.clone()), self.locks.clone());
-        let ring = DataDisk::open(&layout.log, &disk::Options { snapshot_folder, locks, ..ring.clone() })?;
-        let (refuses_direct, doorbell) = (self.dir.ring.direct && !ring.is_direct(), ring.doorbell());
+        let data_disk = DataDisk::open(&layout.log, &disk::Options { snapshot_folder, locks, ..disk_options.clone() })?;
+        let (refuses_direct, doorbell) = (disk_options.direct && !data_disk.is_direct(), data_disk.doorbell());
         let disk: Box<dyn Disk> = match fault {
-            Some(fault) => Box::new(FaultyDisk::new(ring, *fault)),
-            None => Box::new(ring),
+            Some(fault) => Box::new(FaultyDisk::new(data_disk, *fault)),
+            None => Box::new(data_disk),
         };
         Ok(Folder { disk, doorbell, refuses_direct })
     }

@@ -59,7 +59,7 @@ impl DataDir {
         let missing: Vec<_> = folders.filter(|folder| !folder.exists()).collect();
         let locked = self.lock()?;
         // Only the owner can read an archive.
-        for folder in self.layout.own().into_iter().filter(|own| missing.contains(own)) {
+        for folder in self.layout.own().into_iter().filter(|folder| missing.contains(folder)) {
             let _ = fs::set_permissions(folder, fs::Permissions::from_mode(0o700));
         }
         let earlier = self.check_restorable()?;

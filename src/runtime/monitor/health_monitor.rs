@@ -197,7 +197,9 @@ impl HealthMonitor {
             Warning::BackupLate => health.backup.as_ref().is_some_and(BackupStatus::is_late),
             Warning::DataDamaged => health.scrub.is_some_and(|scrub| scrub.unrepaired > 0),
             Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
-            Warning::SequenceHigh | Warning::ListLong => health.nearly_full.iter().any(|own| own.warning == *warning),
+            Warning::SequenceHigh | Warning::ListLong => {
+                health.nearly_full.iter().any(|znode| znode.warning == *warning)
+            }
             Warning::CredentialsRejected
             | Warning::ReloadRefused
             | Warning::CertificateExpiring

@@ -77,9 +77,11 @@ impl ListResult {
     ) {
         let mut space = PATH_BYTES_MAX / shards;
         let owner = match query {
-            ListQuery::WatchesOf(session) => {
-                shard.connections().values().find(|own| own.session == session).map(|own| own.id)
-            }
+            ListQuery::WatchesOf(session) => shard
+                .connections()
+                .values()
+                .find(|connection| connection.session == session)
+                .map(|connection| connection.id),
             _ => None,
         };
         let mut indexes = 0..u32::MAX;

@@ -33,7 +33,8 @@ pub fn load(shards: &[Traffic], server: Option<ServerId>) -> Top {
     for Traffic { span, periods } in shards {
         let seconds = span.max(&Duration::from_secs(1)).as_secs_f64();
         top.seconds = top.seconds.max(seconds);
-        samples.extend(periods.iter().flat_map(|period| period.iter()).map(|own| (own, load_of(own, seconds))));
+        samples
+            .extend(periods.iter().flat_map(|period| period.iter()).map(|sample| (sample, load_of(sample, seconds))));
     }
     let paths: Vec<_> = samples.iter().map(|(sample, load)| (&*sample.path, load.measures())).collect();
     for ((sample, load), end) in samples.iter().zip(heavy_ends(&paths)) {
@@ -65,7 +66,7 @@ fn load_of(sample: &Sample, seconds: f64) -> Load {
 /// Divides the tree into its heavy parts. This may take a tenth of a second.
 pub fn subtrees(view: &View) -> Vec<Subtree> {
     let sample = view.iter().take(ZNODES_MAX);
-    let sample: Vec<_> = sample.map(|own| (abridged(own.path()), own.data().map_or(0, <[u8]>::len))).collect();
+    let sample: Vec<_> = sample.map(|znode| (abridged(znode.path()), znode.data().map_or(0, <[u8]>::len))).collect();
     let paths: Vec<_> = sample.iter().map(|(path, bytes)| (&**path, [1.0, *bytes as f64])).collect();
     let mut parts = HashMap::<(&str, bool), [f64; 2]>::new();
     for ((path, measures), end) in paths.iter().zip(heavy_ends(&paths)) {
@@ -138,7 +139,7 @@ pub fn nearly_full(view: &View, client_buffer_bytes: usize) -> Vec<NearlyFull> {
                 .then(|| (znode.list_bytes() as u64, client_buffer_bytes as u64)),
         };
         let mut found: Vec<_> =
-            view.nearly_full().take(EXAMINED_MAX).filter_map(|own| Some((fill(own)?, own))).collect();
+            view.nearly_full().take(EXAMINED_MAX).filter_map(|znode| Some((fill(znode)?, znode))).collect();
         found.sort_unstable_by_key(|&(fill, _)| std::cmp::Reverse(fill));
         all.extend(found.into_iter().take(REPORTED_MAX).map(|((used, max), znode)| NearlyFull {
             warning,
@@ -179,8 +180,9 @@ mod tests {
         let spread: Vec<_> = (0..100).map(|key| format!("/app/queue/{key}")).collect();
         let mut paths: Vec<_> = spread.iter().map(|path| (path.as_str(), [1.0, 0.0])).collect();
         let others = [("/app/lock", [9.0, 0.0]), ("/app/rare/large", [0.1, 1.0]), ("/app/rare", [0.1, 0.0])];
-        paths
-            .extend(others.into_iter().chain(["/app/x/y", "/quiet/x", "/quiet", "/", ""].map(|own| (own, [0.1, 0.0]))));
+        paths.extend(
+            others.into_iter().chain(["/app/x/y", "/quiet/x", "/quiet", "/", ""].map(|path| (path, [0.1, 0.0]))),
+        );
         let shown: Vec<_> = paths.iter().zip(heavy_ends(&paths)).map(|((path, _), end)| shown(path, end)).collect();
         assert!(shown[..100].iter().all(|path| path == "/app/queue/*"));
         assert_eq!(

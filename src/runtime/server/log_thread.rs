@@ -97,7 +97,7 @@ pub(super) fn run(
         if let ControlFlow::Break(Interruption::Ended(ended)) = forwarded {
             return ended;
         }
-        // Every wait for the disk takes the ring of the doorbell. So sleep only if the inbox is idle now.
+        // Any wait for the disk may have consumed the wake-up for a new command. So sleep only if the inbox is idle now.
         if let Err(error) = disk.wait(!again && inbox.is_idle(), &mut completions) {
             return failed(error.into());
         }

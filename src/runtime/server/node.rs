@@ -474,7 +474,8 @@ impl Server {
                 None => (None, None, None),
             };
 
-        let (init_limit, lease) = member.as_ref().map(|own| (own.zab.init_limit, own.zab.lease())).unwrap_or_default();
+        let (init_limit, lease) =
+            member.as_ref().map(|member| (member.zab.init_limit, member.zab.lease())).unwrap_or_default();
         let (replica, core) = build_replica(&options, member, recovered, memory.usage());
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::default());

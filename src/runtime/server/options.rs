@@ -158,8 +158,9 @@ impl Options {
         self.tree.recent_bytes_max = self.tree.recent_bytes_max.map(|bytes| bytes.min(limit / 64));
         if let Some(EnsembleOptions { replica, peers, .. }) = &mut self.ensemble {
             let queues = QueueLimits::of(limit, replica.packet_bytes_max);
-            (replica.zab.queues, replica.history.bytes_max, peers.link_bytes_assured) =
-                (queues, queues.history, queues.assured);
+            replica.zab.queues = queues;
+            replica.history.bytes_max = queues.history;
+            peers.link_bytes_assured = queues.assured;
         }
     }
 
@@ -173,7 +174,7 @@ impl Options {
             }
             Some(_) => Role::Member,
         };
-        let ring = disk::Options { io: self.io, ..disk::Options::default() };
+        let disk_options = disk::Options { io: self.io, ..disk::Options::default() };
         DataDir {
             layout: Layout { snapshots: self.snapshot_folder.clone(), log: self.log_folder.clone() },
             role,
@@ -182,7 +183,7 @@ impl Options {
                 session_timeout_max_ms: self.pipeline.session_timeout_max_ms,
             },
             rules: self.rules,
-            ring: if self.storage.force_sync { ring } else { ring.without_syncs() },
+            disk_options: if self.storage.force_sync { disk_options } else { disk_options.without_syncs() },
             fault: self.fault,
             recovery: recovery::Options {
                 tree: self.tree,

@@ -86,14 +86,14 @@ fn show_ticket(login: &Login, service: &str, keys: &Login) -> Result<String, Box
 
 /// Admits only a principal that differs from one of `own` in nothing but its host, which must be a member's.
 pub(super) fn authorize(principal: &str, own: &[String], hosts: &BTreeSet<String>) -> Result<(), String> {
-    let own = || own.iter().filter_map(|own| Principal::parse(own));
+    let own = || own.iter().filter_map(|text| Principal::parse(text));
     if let Some(Principal { name, host: Some(host), realm }) = Principal::parse(principal)
         && hosts.contains(host)
-        && own().any(|own| (own.name, own.realm) == (name, realm))
+        && own().any(|principal| (principal.name, principal.realm) == (name, realm))
     {
         return Ok(());
     }
-    let expected: BTreeSet<_> = own().map(|own| format!("{}/HOST@{}", own.name, own.realm)).collect();
+    let expected: BTreeSet<_> = own().map(|principal| format!("{}/HOST@{}", principal.name, principal.realm)).collect();
     let (expected, hosts) = (text::list(expected), text::list(hosts));
     Err(format!("expected a principal among {expected} with HOST among {hosts}, found {principal:?}"))
 }

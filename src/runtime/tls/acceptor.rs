@@ -207,7 +207,7 @@ impl Acceptor {
     pub fn other_authorities(&self) -> Vec<CertificateDer<'static>> {
         let Loaded { keys, outgoing_keys, trust, .. } = self.current.get();
         let keys = outgoing_keys.unwrap_or(keys).for_role(Role::Client);
-        let own: Vec<_> = keys.chains().flatten().flat_map(|own| Certificate::parse(own)).collect();
+        let own: Vec<_> = keys.chains().flatten().flat_map(|der| Certificate::parse(der)).collect();
         trust.map(|trust| trust.other_authorities(&own)).unwrap_or_default()
     }
 

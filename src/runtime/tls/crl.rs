@@ -88,7 +88,7 @@ impl List {
 
     /// Whether the list is for the certificates that name `urls`. A CA may divide its certificates among several lists.
     pub(super) fn is_for(&self, urls: &[String]) -> bool {
-        self.urls.as_ref().is_none_or(|own| own.iter().any(|url| urls.contains(url)))
+        self.urls.as_ref().is_none_or(|covered| covered.iter().any(|url| urls.contains(url)))
     }
 
     /// Whether the list leaves out all certificates of this kind.

@@ -76,7 +76,7 @@ impl Keys {
     /// so one store may hold a key for each direction.
     pub(super) fn for_role(&self, role: Role) -> Self {
         let suits = |key: &&Arc<CertifiedKey>| {
-            Certificate::parse(&key.cert[0]).is_ok_and(|own| check_purpose(&own, role).is_ok())
+            Certificate::parse(&key.cert[0]).is_ok_and(|certificate| check_purpose(&certificate, role).is_ok())
         };
         let suitable: Vec<_> = self.0.iter().filter(suits).cloned().collect();
         if suitable.is_empty() { self.clone() } else { Self(suitable) }

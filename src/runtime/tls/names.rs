@@ -38,7 +38,7 @@ impl Names {
     /// Whether the certificate is for `host`. An IP address matches only an address, and a name only a name.
     pub fn matches(&self, host: &str) -> bool {
         match host.parse::<IpAddr>() {
-            Ok(address) => self.addresses.iter().any(|own| own.to_canonical() == address.to_canonical()),
+            Ok(address) => self.addresses.iter().any(|listed| listed.to_canonical() == address.to_canonical()),
             Err(_) => self.hosts.iter().any(|pattern| is_name_of(pattern, host)),
         }
     }

@@ -65,7 +65,10 @@ impl Presented {
     /// store do not count, because trust stores often keep CAs that nobody uses.
     pub fn validities(&self) -> impl Iterator<Item = (i64, i64)> {
         let own = self.chains.iter().flatten().flat_map(|certificate| Certificate::parse(certificate));
-        own.flat_map(|own| [Some(own.valid), self.trust.as_ref().and_then(|it| it.issuer_validity(&own))]).flatten()
+        own.flat_map(|certificate| {
+            [Some(certificate.valid), self.trust.as_ref().and_then(|it| it.issuer_validity(&certificate))]
+        })
+        .flatten()
     }
 
     /// Asks for the revocation lists that the certificates need.

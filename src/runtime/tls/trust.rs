@@ -143,7 +143,9 @@ impl Trust {
 
     /// The CAs in the trust store that have signed none of these certificates.
     pub(super) fn other_authorities(&self, own: &[Certificate]) -> Vec<CertificateDer<'static>> {
-        let is_other = |it: &Certificate| it.is_authority == Some(true) && !own.iter().any(|own| own.is_signed_by(it));
+        let is_other = |it: &Certificate| {
+            it.is_authority == Some(true) && !own.iter().any(|certificate| certificate.is_signed_by(it))
+        };
         self.certificates.iter().filter(|it| parse(it).is_ok_and(|it| is_other(&it))).cloned().collect()
     }
 

@@ -64,7 +64,9 @@ impl Work for Watch {
             }
             connection.push(&self.set, &[0], Slot { since, key: 0, op: Op::Set });
             self.set_since = Some(since);
-            (self.armed, self.round, self.is_writing) = (0, self.round.wrapping_add(1), true);
+            self.armed = 0;
+            self.round = self.round.wrapping_add(1);
+            self.is_writing = true;
             return true;
         }
         if connection.step != IDLE {

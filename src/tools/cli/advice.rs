@@ -175,7 +175,7 @@ fn ends(Comparison { apache, own, .. }: &Comparison) -> String {
         Some(time_ms) => format!("{zxid} ({})", iso_time(WallTime(time_ms))),
         None => zxid.to_string(),
     };
-    let own = own.as_ref().map_or_else(String::new, |own| end(own.zxid, own.time_ms));
+    let own = own.as_ref().map_or_else(String::new, |last| end(last.zxid, last.time_ms));
     format!("{APACHE_FOLDER} ends at {}, {FOLDER} at {own}", end(apache.last(), apache.log_end.map(|end| end.time_ms)))
 }
 

@@ -130,7 +130,8 @@ fn check_is_ours(folder: &Path, authority: &str) -> Result<()> {
 
 fn issued_in(file: &Path, authority: &str) -> impl Iterator<Item = Certificate> {
     let all = CertificateDer::pem_file_iter(file).into_iter().flatten().flatten();
-    all.flat_map(|der| Certificate::parse(&der)).filter(move |it| it.issuer_text().is_ok_and(|own| own == authority))
+    all.flat_map(|der| Certificate::parse(&der))
+        .filter(move |it| it.issuer_text().is_ok_and(|issuer| issuer == authority))
 }
 
 /// The certificates of earlier runs, oldest first. Earlier releases kept them only in the hosts' folders.
@@ -143,7 +144,10 @@ fn issued(out: &Path, authority: &str) -> Vec<Certificate> {
     let read = |file: PathBuf| issued_in(&file, authority).next();
     let kept: Vec<_> = list(&out.join(ISSUED)).into_iter().filter_map(read).collect();
     let others = list(out).into_iter().filter_map(|folder| read(folder.join("member.pem")));
-    others.filter(|other| kept.iter().all(|own| own.serial != other.serial)).chain(kept.clone()).collect()
+    others
+        .filter(|other| kept.iter().all(|certificate| certificate.serial != other.serial))
+        .chain(kept.clone())
+        .collect()
 }
 
 /// What the options leave open comes from the host's last certificate. A new host is like the last of any.

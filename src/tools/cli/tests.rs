@@ -29,7 +29,7 @@ fn commands() -> Vec<(String, Command)> {
     root.build();
     let (mut all, mut open) = (Vec::new(), vec![("zoo-server".to_owned(), root)]);
     while let Some((path, command)) = open.pop() {
-        open.extend(command.get_subcommands().map(|own| (format!("{path} {}", own.get_name()), own.clone())));
+        open.extend(command.get_subcommands().map(|child| (format!("{path} {}", child.get_name()), child.clone())));
         all.push((path, command));
     }
     all
@@ -92,7 +92,9 @@ fn a_kind_of_value_has_one_form() {
             "DURATION" => assert!((accepts("5s") || accepts("5d")) && !accepts("5"), "{name}"),
             "N" | "N,..." | "COUNT" | "BYTES" | "RATE" | "P" => assert!(accepts("0.005k"), "{name}"),
             "NUMBER" | "PORT" => {}
-            _ => assert!(integers.iter().all(|own| own.type_id() != parser.type_id()), "{name} has its own unit"),
+            _ => {
+                assert!(integers.iter().all(|integer| integer.type_id() != parser.type_id()), "{name} has its own unit")
+            }
         }
     }
 }

@@ -153,7 +153,7 @@ fn collect(args: &TopArgs, wait_max: Duration) -> Result<Collected, Failure> {
     let (mut all, mut missing) = (Top::default(), members.missing.clone());
     let responses = members.run(&members.reached, &format!("top?seconds={}", args.last.as_secs()), None);
     for (member, response) in members.reached.iter().zip(responses) {
-        match response.and_then(|own| serde_json::from_value(own).map_err(|error| error.to_string())) {
+        match response.and_then(|object| serde_json::from_value(object).map_err(|error| error.to_string())) {
             Ok(top) => all.merge(top),
             Err(problem) => missing.push((member.address.clone(), problem)),
         }
@@ -191,9 +191,9 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         top.seconds
     ));
     lines.extend(
-        top.limits
-            .iter()
-            .map(|own| format!("{own}{}", own.server.map(|id| format!(" on server {}", id.0)).unwrap_or_default())),
+        top.limits.iter().map(|limit| {
+            format!("{limit}{}", limit.server.map(|id| format!(" on server {}", id.0)).unwrap_or_default())
+        }),
     );
     lines.extend(top.nearly_full.iter().map(|znode| format!("WARNING: {znode}")));
     let has_users = top.clients.iter().any(|row| row.key.client.as_ref().is_some_and(|name| !name.starts_with("ip:")));
@@ -221,7 +221,8 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         lines.extend(table(&[headings, &["SHARE", "REQUESTS/S", "BYTES/S", "EVENTS/S", servers]].concat(), rows));
     }
     let subtrees = top.subtrees.iter().take(rows_max);
-    let subtrees = subtrees.map(|own| vec![own.path.clone(), grouped(own.znodes), size(own.bytes as f64)]);
+    let subtrees =
+        subtrees.map(|subtree| vec![subtree.path.clone(), grouped(subtree.znodes), size(subtree.bytes as f64)]);
     lines.extend(table(&["SUBTREE", "ZNODES", "DATA"], subtrees));
     lines
 }

@@ -125,9 +125,10 @@ fn is_passing(refusal: &str, members: &Members, member: &Member) -> bool {
 
 /// The member with this id, or else the leader. Without a leader, any server will do, because its refusal says why.
 fn choose(members: &Members, named: Option<ServerId>) -> Result<&Member, Setback> {
-    let newest = members.reached.iter().filter(|own| own.health.leader.is_some()).max_by_key(|own| own.health.zxid);
+    let newest =
+        members.reached.iter().filter(|member| member.health.leader.is_some()).max_by_key(|member| member.health.zxid);
     let id = named.or_else(|| newest?.health.leader);
-    if let Some(member) = members.reached.iter().find(|own| id.is_none() || own.health.id == id) {
+    if let Some(member) = members.reached.iter().find(|member| id.is_none() || member.health.id == id) {
         return Ok(member);
     }
     let address = id.and_then(|id| members.address_of(id));

@@ -152,7 +152,8 @@ impl ConnectArgs {
             Some(host) if host.zone == 0 => host.ip.to_string(),
             Some(host) => format!("{}%{}", host.ip, host.zone),
         };
-        let credentials = self.load(|settings| stores.as_ref().map(|own| settings.own_connector(own)).transpose())?;
+        let credentials =
+            self.load(|settings| stores.as_ref().map(|stores| settings.own_connector(stores)).transpose())?;
         Ok((HostPort { host, port: listen.port }, credentials))
     }
 

@@ -141,7 +141,7 @@ pub(super) fn read(
 
 /// Whether the configuration puts another member on this machine. Both would pin their threads to the same cores.
 fn shares_host(peers: &PeerOptions) -> bool {
-    let Some(own) = peers.own.as_ref().map(|own| &own.addresses[0].quorum) else { return false };
+    let Some(own) = peers.own.as_ref().map(|member| &member.addresses[0].quorum) else { return false };
     let others = peers.configurations.committed().members.values().filter(|member| member.id != peers.my_id);
     others.map(|member| &member.addresses[0].quorum).any(|other| other.is_loopback() || other.host == own.host)
 }

@@ -353,8 +353,8 @@ pub(super) fn has_wildcard(own: &Member, in_zoo_cfg: Option<&Membership>) -> boo
 /// in `dynamic`.
 fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>, has_wildcard: bool) -> Result<(), String> {
     let erase = Erase {
-        client: own.is_some_and(|own| own.client.is_some()),
-        secure_client: own.is_some_and(|own| own.secure_client.is_some()),
+        client: own.is_some_and(|member| member.client.is_some()),
+        secure_client: own.is_some_and(|member| member.secure_client.is_some()),
     };
     let place = Location::File(static_file.to_owned());
     let mut bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
@@ -475,7 +475,7 @@ pub(super) fn back_up(static_file: &Path) -> Result<(), String> {
         if fs::symlink_metadata(&file).is_err() {
             // The file may have passwords.
             return write_as(&file, &bytes, 0o600);
-        } else if fs::read(&file).is_ok_and(|own| own == bytes) {
+        } else if fs::read(&file).is_ok_and(|present| present == bytes) {
             break;
         }
     }

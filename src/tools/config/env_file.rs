@@ -122,7 +122,7 @@ fn bash(scripts: &[PathBuf], environment: &Variables, is_other_user: bool) -> Co
     let mut command = Command::new("bash");
     command.args(["--norc", "-c", &format!("{PROGRAM}{values}"), "bash"]).args(scripts).env_clear();
     // Root's other variables may hold credentials, such as those for the archive.
-    let is_passed = |name: &str| !is_other_user || name == "PATH" || reported().any(|own| own == name);
+    let is_passed = |name: &str| !is_other_user || name == "PATH" || reported().any(|variable| variable == name);
     command.envs(environment.iter().filter(|(name, _)| is_passed(name)));
     command.envs(scripts[0].parent().map(|folder| ("ZOOCFGDIR", folder)));
     command

@@ -87,9 +87,9 @@ pub(super) fn read(
             interval,
             trusts_forwarded_for: settings.flag(FORWARDED_FOR),
             backup_folder: folders.data_dir.join(BACKUP_FOLDER),
-            client_address: server.listen.map(|own| HostPort {
-                host: if own.ip().is_unspecified() { "0.0.0.0".to_owned() } else { own.ip().to_string() },
-                port: own.port(),
+            client_address: server.listen.map(|address| HostPort {
+                host: if address.ip().is_unspecified() { "0.0.0.0".to_owned() } else { address.ip().to_string() },
+                port: address.port(),
             }),
             ..CommandOptions::default()
         },

@@ -145,7 +145,7 @@ fn check_flag(flag: &str, settings: &Settings) -> Result<(), ConfigError> {
     }
     let Some((name, value)) = property(flag) else { return Ok(()) };
     let Some(key) = keys::find(name) else { return Ok(()) };
-    if setting(name).is_some_and(|own| own.value == value || settings.overrides_flags(own)) {
+    if setting(name).is_some_and(|configured| configured.value == value || settings.overrides_flags(configured)) {
         Ok(())
     } else if key.flag == Flag::Never && protections::is_requested(key, value) {
         refuse(name, "has no effect as a flag, so the protection would stay off", "set the key in zoo.cfg")

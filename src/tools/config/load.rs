@@ -250,9 +250,9 @@ fn read_client_ports(
     lines: &MemberLines,
     options: &mut Options,
 ) -> Result<Option<Setting>, ConfigError> {
-    let listed = own.and_then(|own| Some((own.member.client.as_ref()?, own)));
+    let listed = own.and_then(|line| Some((line.member.client.as_ref()?, line)));
     options.listen = listen::client_address(PLAIN_KEYS, plain, listed, lines.is_in_data_dir())?.map(Listen::address);
-    let listed = own.and_then(|own| Some((own.member.secure_client.as_ref()?, own)));
+    let listed = own.and_then(|line| Some((line.member.secure_client.as_ref()?, line)));
     let line =
         listed.map(|(_, own)| own.line.clone()).map(|MemberLine { key, value, place }| Setting { key, value, place });
     let by = settings.text(listen::SECURE_PORT).or(line);
@@ -325,9 +325,10 @@ fn assemble(
 /// Notes what the command `conf` reports.
 fn describe(server: &mut Options, quorum: Option<&QuorumConfig>) {
     let info = Arc::make_mut(&mut server.shard.info);
-    (info.client_port, info.log_folder) = (server.listen.map_or(0, |own| own.port()), server.log_folder.clone());
+    (info.client_port, info.log_folder) =
+        (server.listen.map_or(0, |address| address.port()), server.log_folder.clone());
     let conf = &mut info.about.conf;
-    conf.secure_client_port = server.secure_listen.map_or(-1, |own| own.port().into());
+    conf.secure_client_port = server.secure_listen.map_or(-1, |address| address.port().into());
     conf.data_dir = server.snapshot_folder.display().to_string();
     conf.data_log_dir = server.log_folder.display().to_string();
     (conf.tick_ms, conf.cnxns_per_address_max) = (server.shard.core.tick_ms, server.connections_per_address_max);

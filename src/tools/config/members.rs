@@ -116,7 +116,9 @@ impl MemberLines {
         if let Some((version, file)) = &newer
             && let Some(saved) = list.saved_unless_edited(settings, *version, file)?
         {
-            (read.committed, read.file, read.in_data_dir) = (saved, Some(file.clone()), Some(in_data_dir.clone()));
+            read.committed = saved;
+            read.file = Some(file.clone());
+            read.in_data_dir = Some(in_data_dir.clone());
         }
         // A save writes `.next` first, and may then move zoo.cfg on to a later version. Apache records no list, and
         // reads `.next` only if zoo.cfg names a dynamic file.

@@ -202,7 +202,7 @@ fn is_alone(
     // A server that is not listed in the configuration (`is_other`) must not run standalone, even if there is only one
     // participant. Such a server is still joining an ensemble or was removed from one. It holds a copy of the
     // ensemble's data, which clients could change if the server ran standalone.
-    let is_other = own.is_some_and(|own| !ensemble.members.contains_key(&own.member.id));
+    let is_other = own.is_some_and(|line| !ensemble.members.contains_key(&line.member.id));
     let is_alone = participants == 0 || (participants == 1 && rules.standalone_enabled && !is_other);
     if is_alone && ensemble.observers().count() > 0 {
         let advice = "add participants as server.N lines, or set standaloneEnabled=false";
@@ -228,7 +228,7 @@ fn check_member(
         let advice = "write the N of this server's server.N line into it";
         conflict(lines, "an ensemble needs the file myid in dataDir", advice)
     })?;
-    own.map(|own| own.member).ok_or_else(|| {
+    own.map(|line| line.member).ok_or_else(|| {
         let advice = "add its line on all servers, or correct the file myid in dataDir";
         conflict(lines, &format!("myid is {my_id}, but no server.N line has this id"), advice)
     })

@@ -33,7 +33,8 @@ pub(super) fn read(settings: &mut Settings, monitors: &mut Monitors, options: &m
     let detection_timeout = Duration::from_millis(settings.at_least(DETECTION, 1).into());
     let peers = options.ensemble.as_mut().map(|ensemble| &mut ensemble.peers);
     let by = settings.text(if dials { DIALS } else { UNIFIED }).filter(|_| peers.is_some() && (dials || is_unified));
-    let addresses = peers.iter().flat_map(|peers| &peers.own).flat_map(|own| &own.addresses).map(|own| &own.quorum);
+    let addresses =
+        peers.iter().flat_map(|peers| &peers.own).flat_map(|member| &member.addresses).map(|address| &address.quorum);
     let names = addresses.filter(|host| checks_names && !host.is_wildcard()).map(|host| host.host.clone()).collect();
     let hosts = OwnHosts { names, applies_to_dialer: name_checks == NameChecks::Both, allows_reverse_lookup };
     let port = tls::quorum(settings, monitors, by, hosts)?;

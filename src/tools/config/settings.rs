@@ -203,7 +203,7 @@ impl Settings {
 
     /// A lenient `i32`, of which a value below `least` asks for the default.
     pub(super) fn at_least(&mut self, key: Key, least: u32) -> u32 {
-        let own = u32::try_from(self.lenient_int(key)).ok().filter(|own| *own >= least);
+        let own = u32::try_from(self.lenient_int(key)).ok().filter(|number| *number >= least);
         own.or_else(|| key.default?.parse().ok()).unwrap_or_else(|| panic!("{} has no default", key.name))
     }
 

@@ -22,7 +22,7 @@ pub(super) fn read(settings: &mut Settings, options: &mut shard::Options) -> Res
     };
     for setting in settings.family(LIMITS) {
         let limit = limit(setting)?;
-        if options.limits.iter().any(|own| own.client == limit.client) {
+        if options.limits.iter().any(|known| known.client == limit.client) {
             return Err(setting.refuse(format!("{} has two limits", limit.client), "give both rates in one line"));
         } else if options.limits.len() == LIMITS_MAX {
             return Err(setting.refuse(TooManyLimits.to_string(), "remove other limits"));

@@ -25,7 +25,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
     let format = Arc::new(Format::negotiate(accept, names.collect()));
     let render = {
         let (context, format) = (context.clone(), format.clone());
-        let nearly_full = health_for(&context, peer, request.headers()).map(|own| own.nearly_full).unwrap_or_default();
+        let nearly_full =
+            health_for(&context, peer, request.headers()).map(|health| health.nearly_full).unwrap_or_default();
         move |mut inspection: Inspection| {
             inspection.status.health = inspection.status.health.map(|health| Health { nearly_full, ..health });
             context.exporter.of_running(inspection, &format)

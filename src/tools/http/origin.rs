@@ -90,7 +90,7 @@ pub(super) fn has_known_host(context: &Context, headers: &HeaderMap) -> bool {
     let Ok(sample) = context.console.latest() else { return false };
     let members = sample.summary.ensemble.iter().flat_map(|(_, membership)| membership.members.values());
     let addresses = members.flat_map(|member| {
-        member.addresses.iter().map(|own| &own.quorum).chain(&member.client).chain(&member.secure_client)
+        member.addresses.iter().map(|address| &address.quorum).chain(&member.client).chain(&member.secure_client)
     });
     addresses.map(|address| &address.host).chain(&sample.summary.info.about.environment.host_name).any(matches)
 }

@@ -189,8 +189,8 @@ impl Site {
     pub(crate) fn write(&self, dir: &str, count: u32, has_snapshots: bool) {
         let (folder, mut options) = (self.path(dir).join("zoo-1"), small_segments());
         options.core.snapshots_retained = 0;
-        let ring = DataDisk::open(&folder, &disk::Options::default()).expect("opened");
-        let mut storage = DurableTree::over(Box::new(ring), options, Box::new(|| WallTime(1))).expect("opened");
+        let data_disk = DataDisk::open(&folder, &disk::Options::default()).expect("opened");
+        let mut storage = DurableTree::over(Box::new(data_disk), options, Box::new(|| WallTime(1))).expect("opened");
         for zxid in 1..=count {
             storage.create(&format!("/znode-{zxid}"), b"data", 0).expect("created");
             if has_snapshots {

@@ -120,7 +120,9 @@ impl Ledger {
         // These records needed the quorums and the configurations of their own time.
         self.checks_quorum = false;
         history.into_iter().try_for_each(|record| self.commit(server, record))?;
-        (self.checks_quorum, self.long_closes, self.reconfigured) = (checks_quorum, long_closes, None);
+        self.checks_quorum = checks_quorum;
+        self.long_closes = long_closes;
+        self.reconfigured = None;
         self.timeline = Timeline { undecided: None, inherited: Some(self.last()), ..timeline };
         Ok(())
     }

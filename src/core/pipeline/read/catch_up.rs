@@ -134,7 +134,9 @@ impl CatchUp {
         if self.searched.is_none() {
             return self.resume(answer, usize::MAX, out);
         }
-        (self.searched, self.events, self.bytes) = (Some(0), BTreeMap::new(), bytes);
+        self.searched = Some(0);
+        self.events = BTreeMap::new();
+        self.bytes = bytes;
         None
     }
 

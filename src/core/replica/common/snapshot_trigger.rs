@@ -149,7 +149,9 @@ impl SnapshotTrigger {
 
     /// Resets the counters and picks new random thresholds.
     pub(super) fn reset(&mut self) {
-        (self.txns, self.bytes, self.is_fired) = (0, 0, false);
+        self.txns = 0;
+        self.bytes = 0;
+        self.is_fired = false;
         self.draw = self.random.below(DRAWS);
     }
 

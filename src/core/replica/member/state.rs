@@ -431,7 +431,8 @@ impl Member {
 
     /// The number of voters that have synchronized with this leader, including the leader itself.
     pub(crate) fn synced_voters(&self) -> Option<u64> {
-        let is_synced = |id| id == self.options.my_id() || self.learners().any(|own| own.server == id && own.synced);
+        let is_synced =
+            |id| id == self.options.my_id() || self.learners().any(|learner| learner.server == id && learner.synced);
         let voters = self.configurations.active().participants();
         self.leading().map(|_| voters.filter(|voter| is_synced(voter.id)).count() as u64)
     }

@@ -288,7 +288,7 @@ impl Clients {
     }
 
     pub(crate) fn apply_limits(&self, client: &mut Client) {
-        client.buckets = self.buckets.iter().filter(|own| client.has_name(&own.limit.client)).cloned().collect();
+        client.buckets = self.buckets.iter().filter(|bucket| client.has_name(&bucket.limit.client)).cloned().collect();
     }
 
     /// Whether the shares hold exactly what these clients and the closed connections hold.

@@ -172,7 +172,9 @@ impl Shard {
     /// Answers the connection's next queued request, if it no longer has to wait for an earlier write. Returns whether
     /// more requests may be ready.
     fn run_unblocked(&mut self, id: ConnectionId, now: Instant) -> bool {
-        let Some(connection) = self.connections.live(id).filter(|own| own.queue.is_ready_next()) else { return false };
+        let Some(connection) = self.connections.live(id).filter(|connection| connection.queue.is_ready_next()) else {
+            return false;
+        };
         match connection.queue.pop() {
             Some(Queued::Read { xid, op, body, promised, received }) => {
                 self.stats.reads.waited(now.since(received));

@@ -137,7 +137,7 @@ impl Shard {
 
     /// Closes a connection, and discards its output. Its session continues.
     pub fn abort(&mut self, id: ConnectionId, reason: CloseReason) {
-        if self.connections.find(id).is_some_and(|own| !matches!(own.phase, Phase::Closed)) {
+        if self.connections.find(id).is_some_and(|connection| !matches!(connection.phase, Phase::Closed)) {
             self.check_slow_write(id.slot, self.clock.now());
             let connection = &mut self.connections[id.slot];
             connection.log_close(reason, self.clock.now(), self.version.zxid());
@@ -153,14 +153,19 @@ impl Shard {
 
     /// Aborts the connections that `is_chosen` selects.
     pub fn abort_all(&mut self, is_chosen: impl Fn(&Connection) -> bool, reason: CloseReason) {
-        let chosen: Vec<_> = self.connections.values().filter(|own| is_chosen(own)).map(|own| own.id).collect();
+        let chosen: Vec<_> = self
+            .connections
+            .values()
+            .filter(|connection| is_chosen(connection))
+            .map(|connection| connection.id)
+            .collect();
         chosen.into_iter().for_each(|id| self.abort(id, reason));
     }
 
     /// Closes the connections of the TLS port, or those of the other client port. Their sessions continue.
     pub fn close_port(&mut self, is_secure: bool) {
-        let on_port = self.connections.values().filter(|own| own.socket.is_on_secure_port() == is_secure);
-        let chosen: Vec<_> = on_port.map(|own| own.id).collect();
+        let on_port = self.connections.values().filter(|connection| connection.socket.is_on_secure_port() == is_secure);
+        let chosen: Vec<_> = on_port.map(|connection| connection.id).collect();
         chosen.into_iter().for_each(|id| self.close_gracefully(id, CloseReason::PortRemoved));
     }
 

@@ -353,7 +353,9 @@ impl Connection {
     /// Enters one of the last two phases, and frees the requests that will not be answered.
     fn stop(&mut self, phase: Phase, clients: &mut Clients) {
         clients.abandon(&mut self.client);
-        (self.phase, self.input, self.read_ahead) = (phase, InputBuffer::default(), 0);
+        self.phase = phase;
+        self.input = InputBuffer::default();
+        self.read_ahead = 0;
         self.queue.abandon();
         self.set_receiving(0);
         self.account_buffers();

@@ -164,7 +164,9 @@ impl RequestQueue {
         self.requests.clear();
         self.paths.clear();
         self.memory.queued.update(|bytes| bytes - self.bytes);
-        (self.bytes, self.reads, self.promised) = (0, 0, 0);
+        self.bytes = 0;
+        self.reads = 0;
+        self.promised = 0;
     }
 
     /// Frees the queue if it is empty, but still has a large capacity.

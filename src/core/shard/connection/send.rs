@@ -12,7 +12,8 @@ use crate::shard::{Sent, Shard};
 impl Shard {
     /// Reports that a full socket may have space again.
     pub fn writable(&mut self, id: ConnectionId) {
-        if let Some(connection) = self.connections.find(id).filter(|own| own.sending == Sending::Blocked) {
+        if let Some(connection) = self.connections.find(id).filter(|connection| connection.sending == Sending::Blocked)
+        {
             connection.sending = Sending::Ready;
             connection.mark_dirty(&mut self.dirty);
         }

@@ -49,7 +49,8 @@ impl Shard {
         let mut freed: usize = closing.map(|connection| bytes_of(self, connection)).sum();
         while freed < excess {
             let staying = self.connections.values().filter(|connection| !connection.is_closing());
-            let largest = staying.map(|own| (bytes_of(self, own), own)).max_by_key(|(bytes, _)| *bytes);
+            let largest =
+                staying.map(|connection| (bytes_of(self, connection), connection)).max_by_key(|(bytes, _)| *bytes);
             let Some((bytes @ 1.., connection)) = largest else { return };
             tracing::warn!(
                 target: "client",
@@ -67,8 +68,10 @@ impl Shard {
         while self.memory.is_exhausted() {
             // Skip connections that are already closing, because they will release their backlog anyway. Four-letter
             // commands are an exception: all their output is sent while they close, so it would displace sessions.
-            let staying =
-                self.connections.values_mut().filter(|own| !own.is_closing() || own.session == SessionId::NONE);
+            let staying = self
+                .connections
+                .values_mut()
+                .filter(|connection| !connection.is_closing() || connection.session == SessionId::NONE);
             let backlogs = staying.map(|connection| {
                 connection.account_buffers();
                 (connection.is_stalled(), connection.backlog(), connection.id, connection.peer)
@@ -93,13 +96,18 @@ impl Shard {
             return;
         }
         // The input of a connection that waits will free nothing for the others.
-        let holders =
-            || self.connections.values().filter(|own| own.is_blocked() || !MEMORY.map(Wait::For).contains(&own.wait));
-        let mut stalled: Vec<_> =
-            holders().filter(|own| own.is_stalled()).map(|own| (own.held(), own.id, own.peer)).collect();
+        let holders = || {
+            self.connections
+                .values()
+                .filter(|connection| connection.is_blocked() || !MEMORY.map(Wait::For).contains(&connection.wait))
+        };
+        let mut stalled: Vec<_> = holders()
+            .filter(|connection| connection.is_stalled())
+            .map(|connection| (connection.held(), connection.id, connection.peer))
+            .collect();
         let allowed = holders().map(Connection::held).sum::<usize>() / STALLED_DIVISOR;
         let mut kept: usize = stalled.iter().map(|(bytes, ..)| bytes).sum();
-        stalled.sort_unstable_by_key(|own| Reverse(*own));
+        stalled.sort_unstable_by_key(|holder| Reverse(*holder));
         for (bytes, id, peer) in stalled {
             if kept <= allowed || bytes < SMALL_BYTES {
                 break;

@@ -47,7 +47,7 @@ impl Shard {
     pub fn close_some(&mut self, percent: u8, seed: u64) -> u64 {
         let mut random = Random::new(seed);
         let open = self.connections.values().filter(|connection| matches!(connection.phase, Phase::Open));
-        let chosen: Vec<_> = open.filter(|_| random.chance(percent.into())).map(|own| own.id).collect();
+        let chosen: Vec<_> = open.filter(|_| random.chance(percent.into())).map(|connection| connection.id).collect();
         chosen.iter().for_each(|id| self.close_gracefully(*id, CloseReason::Shed));
         chosen.len() as u64
     }

@@ -45,7 +45,7 @@ impl Share {
     #[inline]
     pub(crate) fn hold(&self, bytes: usize) {
         if bytes > 0 {
-            self.own.update(|own| own + bytes);
+            self.own.update(|held| held + bytes);
             self.total.fetch_add(bytes, Relaxed);
         }
     }
@@ -53,7 +53,7 @@ impl Share {
     #[inline]
     pub(crate) fn release(&self, bytes: usize) {
         if bytes > 0 {
-            self.own.update(|own| own - bytes);
+            self.own.update(|held| held - bytes);
             self.total.fetch_sub(bytes, Relaxed);
         }
     }

@@ -88,7 +88,9 @@ impl Shard {
         put_frame(&mut connection.output.tail, |out| response.encode(out));
         if opened.is_some() {
             tracing::debug!(target: "session", %session, peer = %connection.peer, timeout_ms, "session opened");
-            (connection.phase, connection.session, connection.timeout_ms) = (Phase::Open, session, timeout_ms);
+            connection.phase = Phase::Open;
+            connection.session = session;
+            connection.timeout_ms = timeout_ms;
             self.check_slow_handshake(id.slot, since, now);
             if claimed == SessionId::NONE {
                 self.turn.answered(id.slot, OpCode::CREATE_SESSION, since, now);

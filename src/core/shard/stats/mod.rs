@@ -86,7 +86,10 @@ impl Shard {
         ResponseBytes::record(&mut self.stats.response_bytes, len);
         self.stats.metrics.add(Counter::ResponseBytes, if op == OpCode::PING { 0 } else { len });
         let own = &mut self.connections[slot].stats;
-        (own.last_op, own.last_xid, own.last_zxid, own.last_answer) = (Some(op), xid.0, zxid, now);
+        own.last_op = Some(op);
+        own.last_xid = xid.0;
+        own.last_zxid = zxid;
+        own.last_answer = now;
         self.turn.answered(slot, op, received, now);
     }
 
@@ -114,7 +117,8 @@ impl Shard {
 
     /// Whether this client is connected, or was sampled in the last minute.
     pub fn knows(&self, name: &ClientName) -> bool {
-        let is_sampled = |period: &[Sample]| period.iter().any(|own| own.client == *name || own.address == *name);
+        let is_sampled =
+            |period: &[Sample]| period.iter().any(|sample| sample.client == *name || sample.address == *name);
         self.connections.values().any(|connection| connection.client.has_name(name))
             || self.traffic(TRAFFIC_SPAN_MAX).periods.iter().any(|period| is_sampled(period))
     }

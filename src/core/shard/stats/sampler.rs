@@ -159,7 +159,7 @@ mod tests {
             let Traffic { span, periods } = sampler.traffic(Duration::MAX, now);
             assert!(span <= TRAFFIC_SPAN_MAX + PERIOD && periods.iter().all(|period| period.len() < SAMPLES_MAX));
             for (client, share) in [(&small, 0.9), (&large, 0.1)] {
-                let own = periods.iter().flat_map(|period| period.iter()).filter(|own| own.client == client.name);
+                let own = periods.iter().flat_map(|period| period.iter()).filter(|sample| sample.client == client.name);
                 let rate = own.map(|sample| sample.count).sum::<f64>() / span.as_secs_f64();
                 assert!((rate / (share * f64::from(per_second)) - 1.0).abs() <= error_max, "{rate} of {per_second}");
             }

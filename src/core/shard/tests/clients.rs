@@ -126,7 +126,7 @@ fn a_ping_overtakes_a_limited_backlog_and_is_answered_once() {
         rig.request(0, OpCode::PING, 0);
     }
     let pings = |rig: &Rig| {
-        rig.clients[0].1.sent.borrow().windows(8).filter(|own| *own == b"\0\0\0\x10\xff\xff\xff\xfe").count()
+        rig.clients[0].1.sent.borrow().windows(8).filter(|window| *window == b"\0\0\0\x10\xff\xff\xff\xfe").count()
     };
     rig.pass(Duration::from_secs(1));
     assert_eq!(pings(&rig), 2);

@@ -299,7 +299,7 @@ fn writes_start_behind_any_read_and_that_read_sees_none_of_them() {
         (OpCode::MULTI_READ, multi(&[operations.clone(), operations.clone(), operations].concat())),
     ];
     for (options, (op, read)) in
-        [Options::default(), sliced()].iter().flat_map(|own| reads.iter().map(move |read| (own, read)))
+        [Options::default(), sliced()].iter().flat_map(|options| reads.iter().map(move |read| (options, read)))
     {
         let mut rig = Rig::with_lists(1, options.clone());
         (0..1000).for_each(|child| rig.create(&format!("/a/more{child}"), CreateKind::Persistent));
@@ -417,7 +417,7 @@ fn a_partial_list_goes_first_when_memory_is_short() {
     rig.clients[1].1.is_full.set(true);
     rig.send(1, OpCode::PING, &[]);
     assert!(rig.shard.long_reads.is_empty());
-    assert_eq!(Vec::from_iter(rig.shard.connections.values().map(|own| own.id.slot)), [1]);
+    assert_eq!(Vec::from_iter(rig.shard.connections.values().map(|connection| connection.id.slot)), [1]);
 }
 
 #[test]

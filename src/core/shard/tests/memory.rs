@@ -49,7 +49,7 @@ impl Rig {
         pipe.is_full.set(false);
         self.shard.writable(*id);
         self.shard.flush_dirty();
-        while self.shard.connections.find(*id).is_some_and(|own| own.sending == Sending::Deferred) {
+        while self.shard.connections.find(*id).is_some_and(|connection| connection.sending == Sending::Deferred) {
             self.shard.send_deferred(*id);
         }
         pipe.is_full.set(true);

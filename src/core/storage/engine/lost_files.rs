@@ -169,7 +169,9 @@ impl LogCore {
         let file = self.guard.open(disk, FileKind::Segment(after.sequence))?;
         self.segments.current = Some(OpenSegment::found(file, after.sequence, disk.len(file)?, true));
         self.segments.use_current(end.zxid);
-        (self.frames.end, self.frames.durable, self.frames.synced) = (after, after, after);
+        self.frames.end = after;
+        self.frames.durable = after;
+        self.frames.synced = after;
         Ok(())
     }
 

@@ -137,7 +137,7 @@ impl LogCore {
     /// Gives up the replaced files, and about `bytes` of the log that is kept only for others. It also catches up on a
     /// purge that a stop has prevented, or that was turned off before this start.
     pub(super) fn make_room(&mut self, bytes: u64) {
-        self.give_up_kept();
+        self.remove_replaced_files();
         self.choose_snapshots();
         self.choose_segments(bytes);
     }
@@ -241,7 +241,9 @@ impl LogCore {
             let (sequence, len) = self.segments.remove_oldest();
             self.purge.chosen.push(segment_name(sequence));
             self.purge.pending_bytes += len;
-            (surplus, total, lacking) = (surplus - len, total - len, lacking.saturating_sub(len));
+            surplus -= len;
+            total -= len;
+            lacking = lacking.saturating_sub(len);
         }
     }
 

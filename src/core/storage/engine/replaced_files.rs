@@ -99,7 +99,7 @@ impl LogCore {
     pub(super) fn count_later_snapshot(&mut self) {
         self.kept.later += 1;
         if self.kept.later >= LATER_SNAPSHOTS {
-            self.give_up_kept();
+            self.remove_replaced_files();
         }
     }
 
@@ -116,7 +116,7 @@ impl LogCore {
 
     /// Queues the `.replaced` files for removal. The log core calls this when it no longer needs the files, or when
     /// room is short.
-    pub(super) fn give_up_kept(&mut self) {
+    pub(super) fn remove_replaced_files(&mut self) {
         self.purge.choose(&mut self.kept.files);
     }
 }

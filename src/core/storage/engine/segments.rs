@@ -217,7 +217,7 @@ impl LogCore {
             Err(DiskError::Full { .. }) => {
                 self.space.record_failed_allocation();
                 self.gauge.request();
-                self.give_up_kept();
+                self.remove_replaced_files();
                 self.purge_kept();
                 return Ok(false);
             }

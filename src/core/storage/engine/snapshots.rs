@@ -438,7 +438,7 @@ impl LogCore {
     }
 
     fn report_failed_snapshot(&mut self, zxid: Zxid, purpose: Purpose, error: StorageError) {
-        self.give_up_kept();
+        self.remove_replaced_files();
         self.purge_spare();
         match purpose {
             Purpose::Routine => self.reports.push_back(Report::SnapshotFailed { zxid, error }),

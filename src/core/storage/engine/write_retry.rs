@@ -33,7 +33,7 @@ impl LogCore {
         self.space.record_failed_write();
         // The purge normally starts when a segment cannot be preallocated. But the log core preallocates nothing while
         // this frame waits for space, so the purge must start here.
-        self.give_up_kept();
+        self.remove_replaced_files();
         self.purge_kept();
     }
 

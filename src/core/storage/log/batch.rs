@@ -149,7 +149,9 @@ impl Batch {
     pub(crate) fn prepare(&mut self, chain_before: u32) {
         let Prepared { chain_before: known, chain, end, sectors } = &mut self.prepared;
         if *end == 0 || *known != chain_before {
-            (*known, *chain, *end) = (chain_before, chain_before, FRAME_HEADER_LEN);
+            *known = chain_before;
+            *chain = chain_before;
+            *end = FRAME_HEADER_LEN;
             sectors.clear();
         }
         let bytes = self.block.bytes_mut();

@@ -276,7 +276,7 @@ mod tests {
         for bytes in [&b""[..], b"a", b"bytes of some length"] {
             let first = SharedBytes::from(bytes);
             let others = vec![first.clone(); 5];
-            let readers: Vec<_> = others.into_iter().map(|own| thread::spawn(move || own.len())).collect();
+            let readers: Vec<_> = others.into_iter().map(|copy| thread::spawn(move || copy.len())).collect();
             drop(first);
             readers.into_iter().for_each(|reader| assert_eq!(reader.join().expect("no panic"), bytes.len()));
         }

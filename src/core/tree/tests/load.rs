@@ -221,7 +221,7 @@ fn nearly_full_znodes_are_listed_after_every_change_a_load_and_a_rewind() {
     };
     let creates = [("/list", -1), (&long, -1), ("/list/a", -1), ("/count", -1), ("/count/a", SEQUENCE_HIGH)];
     let new = |(path, cversion)| create(path, b"", CreateKind::Persistent, cversion);
-    assert_eq!(creates.map(|own| apply(&mut tree, OpCode::CREATE2, new(own))), [0, 0, 1, 1, 2]);
+    assert_eq!(creates.map(|path| apply(&mut tree, OpCode::CREATE2, new(path))), [0, 0, 1, 1, 2]);
     let version = tree.create_version();
     let loaded = reload(&version, &Vec::from_iter(version.iter().map(|znode| &**znode.path()))).unwrap();
     check(loaded.view());

@@ -99,7 +99,10 @@ impl Leader {
             Self::check_epoch_jump(server, accepted, self.discovery.own_epoch)?;
         }
         let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
-        (link.server, link.observer, link.stage, link.accepted) = (server, observer, Handshake::AwaitEpoch, accepted);
+        link.server = server;
+        link.observer = observer;
+        link.stage = Handshake::AwaitEpoch;
+        link.accepted = accepted;
         link.config_version = info.config_version;
         link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
         if info.capabilities.contains(Capabilities::TRANSFER) {

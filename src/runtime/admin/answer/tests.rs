@@ -90,7 +90,10 @@ fn status() -> Status {
         latency: tally(&[400, 10_200]),
     };
     let mut asking = connection("127.0.0.1:56828", None, 0);
-    (asking.reading, asking.received, asking.sent, asking.expires) = (false, 1, 0, None);
+    asking.reading = false;
+    asking.received = 1;
+    asking.sent = 0;
+    asking.expires = None;
     let paths = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect::<BTreeSet<_>>();
     Status {
         transfer_refused: None,

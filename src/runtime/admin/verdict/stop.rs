@@ -35,7 +35,7 @@ impl CanStop {
             membership.contains_quorum(counted.filter_map(|server| server.id))
         };
         let (unfit, unknown) =
-            (|| others().filter(|own| !is_fit(own) && !is_unknown(own)), others().filter(is_unknown));
+            (|| others().filter(|server| !is_fit(server) && !is_unknown(server)), others().filter(is_unknown));
         let own = servers.iter().filter(|server| server.id == Some(id)).filter_map(Server::health);
         let has = |warning| own.clone().any(|health| health.warnings.contains(&warning));
         if has(Warning::DataDamaged) {

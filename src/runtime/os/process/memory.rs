@@ -56,7 +56,7 @@ impl Memory {
         let folders = cgroup::folders("memory");
         // Read the `memory.stat` file only here, not on every call of `usage`. Each read makes the kernel compute
         // costly statistics.
-        let summary = folders.first().and_then(|own| read_limit(&own.join(SUMMARY)));
+        let summary = folders.first().and_then(|folder| read_limit(&folder.join(SUMMARY)));
         let machine = pages_to_bytes(sysconf(libc::_SC_PHYS_PAGES)).into_iter().chain(summary).fold(NO_LIMIT, u64::min);
         // Ignore `memory.high`, because exceeding it only slows the process down.
         let files =

@@ -63,8 +63,9 @@ impl Storage {
         let failed = |kind: ErrorKind| Error::new("open the storage in", directory.display(), kind);
         later::refuse(&mut ReadOnlyFolder::uncached(directory)).map_err(|error| failed(ErrorKind::Storage(error)))?;
         let unusable = |error: datadir::Error| failed(StartError::new(error.into()).into());
-        let mut ring = DataDisk::open(directory, &disk::Options::default()).map_err(|error| unusable(error.into()))?;
-        let epochs = salvage::saved_epochs(&mut ring).map_err(|error| failed(ErrorKind::Storage(error)))?;
+        let mut data_disk =
+            DataDisk::open(directory, &disk::Options::default()).map_err(|error| unusable(error.into()))?;
+        let epochs = salvage::saved_epochs(&mut data_disk).map_err(|error| failed(ErrorKind::Storage(error)))?;
         if epochs.is_some_and(|epochs| epochs.belongs_to_ensemble()) {
             return Err(unusable(Refusal::MemberData.into()));
         }
@@ -74,7 +75,7 @@ impl Storage {
         // Use the shortest possible log segments. The log core raises 0 to the minimum length, which depends on
         // `record_len_max`.
         options.core.segment_len = 0;
-        let tree = DurableTree::over(Box::new(ring), options, Box::new(clock::wall));
+        let tree = DurableTree::over(Box::new(data_disk), options, Box::new(clock::wall));
         Ok(Self { tree: tree.map_err(|error| failed(error.into()))?, directory: directory.to_owned() })
     }
 

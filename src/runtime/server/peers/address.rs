@@ -192,7 +192,7 @@ pub(super) fn election_binds(options: &PeerOptions, own: Option<&Member>) -> Vec
 
 fn binds(options: &PeerOptions, own: Option<&Member>, of: impl Fn(&PeerAddress) -> HostPort) -> Vec<Bind> {
     let mut binds = Vec::new();
-    for address in own.into_iter().flat_map(|own| &own.addresses).map(of) {
+    for address in own.into_iter().flat_map(|member| &member.addresses).map(of) {
         let bind = if options.listen_on_all { Bind::All(address.port) } else { Bind::Host(address) };
         if !binds.contains(&bind) {
             binds.push(bind);

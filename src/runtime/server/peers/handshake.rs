@@ -104,7 +104,10 @@ async fn exchange(workers: &Workers, mut session: Session, channel: &Channel) ->
             let outcome = naming_certificate(|| session.decrypt(&records, &mut plaintext)).map(drop);
             (session, plaintext, outcome)
         };
-        (session, plaintext, outcome) = workers.run(step).await?;
+        let stepped = workers.run(step).await?;
+        session = stepped.0;
+        plaintext = stepped.1;
+        outcome = stepped.2;
     }
 }
 

@@ -125,7 +125,7 @@ struct Peer {
 
 impl Peer {
     fn is_dialed_by(&self, dialer: &Rc<Signal>) -> bool {
-        self.dialer.as_ref().is_some_and(|own| Rc::ptr_eq(own, dialer))
+        self.dialer.as_ref().is_some_and(|current| Rc::ptr_eq(current, dialer))
     }
 }
 
@@ -674,7 +674,8 @@ impl PeerOptions {
     /// A wildcard address is never announced, because older servers would dial it and reach themselves (ZOOKEEPER-2164).
     /// Without an address, every release looks this server up in its own configuration.
     fn hello(&self, own: Option<&Member>) -> Hello {
-        let addresses = own.into_iter().flat_map(|member| &member.addresses).filter(|own| !own.election.is_wildcard());
+        let addresses =
+            own.into_iter().flat_map(|member| &member.addresses).filter(|address| !address.election.is_wildcard());
         let mut space = HELLO_ADDRESSES_MAX;
         let fitting =
             addresses.map(|address| (address.election.java_host(), address.election.port)).take_while(|(host, _)| {

@@ -53,15 +53,18 @@ pub(super) struct ClientPorts {
 impl ClientPorts {
     pub(super) fn new(options: &PeerOptions, port_manager: Sender<ClientAddresses>) -> Self {
         let own = options.own.as_ref();
-        let addresses = (own.and_then(|own| own.client.clone()), own.and_then(|own| own.secure_client.clone()));
+        let addresses =
+            (own.and_then(|member| member.client.clone()), own.and_then(|member| member.secure_client.clone()));
         Self { my_id: options.my_id, addresses, port_manager }
     }
 
     /// Notes this server's client addresses in `membership`. Returns the changes, or `None` if there is none.
     fn configured(&mut self, membership: &Membership) -> Option<ClientAddresses> {
         // A line without any client address leaves the ports to zoo.cfg, as before Apache 3.10.
-        let own =
-            membership.members.get(&self.my_id).filter(|own| own.client.is_some() || own.secure_client.is_some())?;
+        let own = membership
+            .members
+            .get(&self.my_id)
+            .filter(|member| member.client.is_some() || member.secure_client.is_some())?;
         // The first list is that of the leader's zoo.cfg, which need not know the ports of the others.
         let removal = Membership::is_reconfiguration(membership.version).then_some(PortChange::Close);
         let change = |before: &mut Option<HostPort>, now: &Option<HostPort>| {

@@ -271,7 +271,12 @@ impl Host {
                 approximate_data_bytes: shard.version().approximate_data_size(),
                 uptime_ms: clock::now().since(info.started).as_millis() as u64,
                 open_files_max: limits::open_files().ok().map(|limit| limit.soft),
-                connection_drop_ppm: self.options.core.connection_throttle.as_ref().map_or(0, |own| own.drop_ppm()),
+                connection_drop_ppm: self
+                    .options
+                    .core
+                    .connection_throttle
+                    .as_ref()
+                    .map_or(0, |throttle| throttle.drop_ppm()),
                 ..MonitorStatus::default()
             };
         }

@@ -96,7 +96,7 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     let servers = survey.servers();
     let verdict = if args.alone { Verdict::of_only(&servers) } else { Verdict::of(&servers, None) };
     let is_standalone =
-        servers.iter().any(|own| own.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
+        servers.iter().any(|server| server.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
     let stop = |id: ServerId| match &survey.membership {
         Some(all) if !all.members.contains_key(&id) => Err(format!("--can-stop: the ensemble has no server {}", id.0)),
         _ if verdict.level == Level::Unavailable && verdict.is_certain => {

@@ -62,10 +62,10 @@ fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
         let scrub = health.scrub.filter(|scrub| scrub.is_late() || scrub.repairs > 0 || scrub.unrepaired > 0)?;
         Some(format!("{address} scrub: {scrub}"))
     });
-    let limits =
-        reports().flat_map(|(address, health)| health.limits.iter().map(move |own| format!("{address} limit: {own}")));
+    let limits = reports()
+        .flat_map(|(address, health)| health.limits.iter().map(move |limit| format!("{address} limit: {limit}")));
     let znodes = reports()
-        .flat_map(|(address, health)| health.nearly_full.iter().map(move |own| format!("{address} tree: {own}")));
+        .flat_map(|(address, health)| health.nearly_full.iter().map(move |znode| format!("{address} tree: {znode}")));
     backups.chain(scrubs).chain(limits).chain(znodes).collect()
 }
 
@@ -118,8 +118,9 @@ pub(super) fn json(Outcome { survey, verdict, stop }: &Outcome) -> String {
         let mut object =
             answer.health().unwrap_or(&Health { id: answer.id, ..Health::new(State::NotServing) }).to_json();
         if let Err(miss) = &answer.report {
-            (object["live"], object["state"], object["reason"]) =
-                (json!(false), json!(miss.texts().0), json!(miss.texts().1));
+            object["live"] = json!(false);
+            object["state"] = json!(miss.texts().0);
+            object["reason"] = json!(miss.texts().1);
         }
         object["remedy"] = json!(remedy);
         object["address"] = json!(answer.address.to_string());

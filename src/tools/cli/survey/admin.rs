@@ -50,7 +50,10 @@ impl Members {
             match (report, admin.unwrap_or_else(|| Ok(address.clone()))) {
                 (Ok((Port::Admin, health)), Ok(admin_port)) => {
                     // Two names of one member must not double its load.
-                    if !reached.iter().any(|own| own.admin_port == admin_port || id.is_some() && own.health.id == id) {
+                    if !reached
+                        .iter()
+                        .any(|member| member.admin_port == admin_port || id.is_some() && member.health.id == id)
+                    {
                         reached.push(Member { address, health, admin_port });
                     }
                 }
@@ -58,7 +61,7 @@ impl Members {
                 (Err(miss), _) => missing.push((address, miss.texts().1.to_owned())),
             }
         }
-        if let Some(member) = reached.iter().find(|own| survey.membership.is_none() && own.health.id.is_some()) {
+        if let Some(member) = reached.iter().find(|member| survey.membership.is_none() && member.health.id.is_some()) {
             missing.push((member.address.clone(), "the other members could not be found".to_owned()));
         }
         Ok(Self { survey, authorization, reached, missing })
@@ -67,17 +70,19 @@ impl Members {
     /// Whether a member waits for a leader, or synchronizes with one.
     pub(in crate::cli) fn is_any_electing(&self) -> bool {
         use State::{Electing, LeaseOverdue, ReadOnly, Synchronizing};
-        self.reached.iter().any(|own| matches!(own.health.state, Electing | Synchronizing | ReadOnly | LeaseOverdue))
+        self.reached
+            .iter()
+            .any(|member| matches!(member.health.state, Electing | Synchronizing | ReadOnly | LeaseOverdue))
     }
 
     /// Whether that is so, and no other member has a leader either.
     pub(in crate::cli) fn are_all_electing(&self) -> bool {
-        self.is_any_electing() && !self.reached.iter().any(|own| own.health.state.accepts_writes())
+        self.is_any_electing() && !self.reached.iter().any(|member| member.health.state.accepts_writes())
     }
 
     /// Whether the member with this id was asked in vain.
     pub(in crate::cli) fn is_silent(&self, id: ServerId) -> bool {
-        self.survey.answers.iter().any(|own| own.id == Some(id) && own.report.is_err())
+        self.survey.answers.iter().any(|answer| answer.id == Some(id) && answer.report.is_err())
     }
 
     /// Whether the ensemble's list of members is known.
@@ -87,7 +92,7 @@ impl Members {
 
     /// The address that was tried for the member with this id.
     pub(in crate::cli) fn address_of(&self, id: ServerId) -> Option<&HostPort> {
-        self.survey.answers.iter().find(|own| own.id == Some(id)).map(|own| &own.address)
+        self.survey.answers.iter().find(|answer| answer.id == Some(id)).map(|answer| &answer.address)
     }
 
     /// Asks a member for its health again.
@@ -106,7 +111,7 @@ impl Members {
         let Some(&(member, problem)) = denials.first() else { return Ok(()) };
         // Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
         let entries =
-            denials.iter().filter_map(|(_, own)| own.rsplit(' ').next()).filter(|own| own.ends_with(":cdrwa"));
+            denials.iter().filter_map(|(_, own)| own.rsplit(' ').next()).filter(|entry| entry.ends_with(":cdrwa"));
         let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
         let advice = if entries.is_empty() || self.authorization.as_deref() != Some("ip") {
             "check the credentials. They must be the super user's, or have all permissions in the ACL of / if \
@@ -158,5 +163,5 @@ impl Members {
 /// A failure that quotes a server, whose text must not control the terminal.
 pub(in crate::cli) fn failure(code: u8, problem: &str, place: Option<&HostPort>, advice: &str) -> Failure {
     let [problem, advice] = [problem, advice].map(|text| printable(&[text.to_owned()]));
-    Failure::new(code, problem.trim_end(), place.map(|own| own as _), Some(advice.trim_end()))
+    Failure::new(code, problem.trim_end(), place.map(|place| place as _), Some(advice.trim_end()))
 }

@@ -117,9 +117,9 @@ impl Survey {
     /// Finds the admin ports of the client ports, from this answer on. They know the members, and may name clients and znodes.
     pub(super) fn find_admin_ports(&mut self, first: usize) {
         let is_brief = |answer: &Answer| matches!(answer.report, Ok((Port::Client, _)));
-        let brief = self.answers[first..].iter().filter(|own| is_brief(own));
-        let results = self.in_parallel(brief.map(|own| (&own.address, Server::find_admin_port)));
-        for (answer, result) in self.answers[first..].iter_mut().filter(|own| is_brief(own)).zip(results) {
+        let brief = self.answers[first..].iter().filter(|answer| is_brief(answer));
+        let results = self.in_parallel(brief.map(|answer| (&answer.address, Server::find_admin_port)));
+        for (answer, result) in self.answers[first..].iter_mut().filter(|answer| is_brief(answer)).zip(results) {
             answer.admin = Some(result.clone().map(|(port, _)| port));
             let Ok((_, health)) = result else { continue };
             match answer.id.filter(|_| !answer.is_named) {
@@ -134,7 +134,7 @@ impl Survey {
         let Some((membership, mut ports)) = self.identify() else { return };
         let (known, mut jobs) = (self.answers.len(), Vec::new());
         for member in
-            membership.members.values().filter(|own| self.answers.iter().all(|other| other.id != Some(own.id)))
+            membership.members.values().filter(|member| self.answers.iter().all(|other| other.id != Some(member.id)))
         {
             jobs.push((member, ports.remove(&member.id).unwrap_or_default()));
         }
@@ -167,7 +167,7 @@ impl Survey {
             } else if let Some(answer) = found.clone().find(|answer| answer.report.is_ok()).or_else(|| found.next()) {
                 self.answers.push(answer);
             } else {
-                let address = member.addresses.first().map(|own| own.quorum.clone());
+                let address = member.addresses.first().map(|address| address.quorum.clone());
                 let address = address.unwrap_or(HostPort { host: String::new(), port: 0 });
                 let report = Err(Miss::Unknown("its client port and its admin port are unknown".to_owned()));
                 self.answers.push(Answer { address, id: Some(member.id), is_named: false, report, admin: None });
@@ -184,11 +184,11 @@ impl Survey {
         let working: Vec<_> = self.answers.iter().filter(is_working).cloned().collect();
         let leads = |own: &&Answer| own.health().is_some_and(|health| health.role == Some(ServingState::Leading));
         let epoch = |own: &Answer| Some(own.health()?.zxid?.epoch());
-        let found_leader = working.iter().filter(leads).find(|own| !own.is_named).and_then(epoch);
-        let answering = self.answers.iter().filter(|own| own.report.is_ok()).filter_map(|own| own.id);
+        let found_leader = working.iter().filter(leads).find(|answer| !answer.is_named).and_then(epoch);
+        let answering = self.answers.iter().filter(|answer| answer.report.is_ok()).filter_map(|answer| answer.id);
         // A member works only within a quorum. So if no quorum answers, the fault is in the addresses or in the way to them.
         let is_cut_off = !working.is_empty() && !membership.contains_quorum(answering);
-        let lacks_leader = !working.is_empty() && !working.iter().any(|own| leads(&own));
+        let lacks_leader = !working.is_empty() && !working.iter().any(|answer| leads(&answer));
         for answer in &mut self.answers {
             let is_same_leader = leads(&&*answer) && found_leader.is_some() && epoch(answer) == found_leader;
             match (&mut answer.report, answer.is_named) {
@@ -303,7 +303,7 @@ impl Survey {
 /// A guessed port may belong to another server.
 fn checked(report: Result<(Port, Health), Miss>, id: ServerId) -> Result<(Port, Health), Miss> {
     let (port, health) = report?;
-    if health.id.is_some_and(|own| own != id) || health.role == Some(ServingState::Standalone) {
+    if health.id.is_some_and(|reported| reported != id) || health.role == Some(ServingState::Standalone) {
         return Err(Miss::Unknown("another server answers at this address".to_owned()));
     }
     Ok((port, health))

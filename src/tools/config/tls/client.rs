@@ -56,7 +56,7 @@ pub(in crate::config) fn own_connector(
     let own = store.location.as_ref().and_then(|location| store.load(location, Purpose::Trust).ok());
     let by = settings.get(SECURE);
     let mut trusted = trusted(settings, &by).or_else(|error| own.as_ref().map(|_| (Vec::new(), by)).ok_or(error))?;
-    trusted.0.extend(own.into_iter().flat_map(|own| own.trusted));
+    trusted.0.extend(own.into_iter().flat_map(|stores| stores.trusted));
     let keys = keys(settings)?;
     build(settings, keys, trusted, HostNames::Ignored)
 }

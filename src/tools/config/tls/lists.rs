@@ -45,7 +45,7 @@ impl Lists {
     pub(super) fn is_lost(&self, chains: &[Vec<CertificateDer<'_>>], now: Instant) -> bool {
         let own: Vec<_> = chains.iter().flatten().flat_map(|certificate| Certificate::parse(certificate)).collect();
         let mut lost = self.known.iter().filter(|(_, download)| download.lost_at.is_some_and(|at| at <= now));
-        lost.any(|(request, _)| own.iter().any(|own| own.distribution_points == request.urls))
+        lost.any(|(request, _)| own.iter().any(|certificate| certificate.distribution_points == request.urls))
     }
 
     /// Downloads the lists that are new or due. This blocks.

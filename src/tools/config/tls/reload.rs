@@ -41,7 +41,9 @@ impl Reloader {
         }
         let loaded = self.source.load();
         if self.source.fingerprint() == files {
-            (self.tried, self.waiting, self.refusal) = (files, Some(loaded.map_err(|error| error.to_string())), None);
+            self.tried = files;
+            self.waiting = Some(loaded.map_err(|error| error.to_string()));
+            self.refusal = None;
         }
     }
 
@@ -98,7 +100,7 @@ impl Credential for Reloader {
         let own = || self.current.presented();
         let list = own().filter_map(Presented::first_list_to_expire).min_by_key(|(_, until)| *until);
         CredentialStatus {
-            is_list_lost: self.lists.as_ref().is_some_and(|lists| own().any(|own| lists.is_lost(own.chains(), now))),
+            is_list_lost: self.lists.as_ref().is_some_and(|lists| own().any(|keys| lists.is_lost(keys.chains(), now))),
             certificates: own().flat_map(Presented::validities).map(|(from, until)| Validity { from, until }).collect(),
             list: list.map(|(from, until)| Validity { from, until }),
             ticket: None,

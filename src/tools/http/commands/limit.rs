@@ -60,7 +60,7 @@ pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> rep
     let (limit, inspector) = (change.limit().map_err(Refusal::invalid)?, context.inspector()?);
     let (client, is_known) = (limit.client.clone(), inspector.knows(limit.client.clone()).await?);
     let all = inspector.limits().all();
-    let is_limited = all.iter().any(|own| own.client == client);
+    let is_limited = all.iter().any(|limit| limit.client == client);
     if !change.remove && !is_limited && all.len() == LIMITS_MAX {
         return Err(Refusal::invalid(TooManyLimits));
     }

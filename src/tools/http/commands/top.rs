@@ -30,7 +30,7 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
     let seconds = parameter(&request, "seconds").map_or(Some(SECONDS_DEFAULT), |text| text.parse().ok());
     let seconds = seconds.filter(|seconds| (1..=TRAFFIC_SPAN_MAX.as_secs()).contains(seconds));
     let seconds = seconds.ok_or_else(|| Refusal::invalid("seconds must be a number from 1 to 60"))?;
-    let has = |name, value| parameter(&request, name).is_some_and(|own| own == value);
+    let has = |name, value| parameter(&request, name).is_some_and(|given| given == value);
     let (others, missing) =
         if has("ensemble", "true") { console::others(context, seconds).await? } else { Default::default() };
 

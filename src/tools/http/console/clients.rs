@@ -61,7 +61,8 @@ pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) 
         Some("queued") => |row| row.connection.as_ref().map_or(0, |connection| connection.queued),
         _ => |row| row.connection.as_ref().map_or(0, |connection| connection.received),
     };
-    let rank = move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|own| own.peer));
+    let rank =
+        move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|connection| connection.peer));
     list(context, ListQuery::Connections, move |mut result, tree| {
         let mut rows = rows(&mut result, tree, has_logins)?;
         rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
@@ -194,7 +195,8 @@ fn rows(result: &mut ListResult, tree: &View, has_logins: bool) -> Result<Vec<Ro
         watches,
         ephemerals: tree.ephemeral_count_of(session),
     };
-    let session_of = |connection: &ConnectionStatus| connection.session.as_ref().map_or(SessionId::NONE, |own| own.id);
+    let session_of =
+        |connection: &ConnectionStatus| connection.session.as_ref().map_or(SessionId::NONE, |session| session.id);
     let here: BTreeSet<_> = result.connections.iter().map(|(connection, ..)| session_of(connection)).collect();
     let connected =
         result.connections.drain(..).map(|(own, watches, login)| row(session_of(&own), Some(own), watches, login));

@@ -323,7 +323,7 @@ impl Leading {
             Event::LinkClosed(link) => {
                 // A leader that hands over has told its learners to leave.
                 if self.zab.parting().is_none() {
-                    self.links.attend(link, |own| own.log_lost(cx.now()));
+                    self.links.attend(link, |attendance| attendance.log_lost(cx.now()));
                 }
                 self.forget_link(cx.common, link);
             }
@@ -366,7 +366,7 @@ impl Leading {
 
     fn accept_greeting(&mut self, cx: &Context<'_>, link: LinkId, greeting: QuorumPacket) {
         let info = LearnerInfo::decode(greeting.data.as_deref());
-        self.links.attend(link, |own| own.note_server(info.server));
+        self.links.attend(link, |attendance| attendance.note_server(info.server));
         self.zab.packet(cx.now(), link, greeting, cx.history);
         if let (Some(server), Some(peer)) = (self.zab.non_member(link), self.links.peer(link)) {
             tracing::warn!(
@@ -396,7 +396,7 @@ impl Leading {
     }
 
     fn drop_learner(&mut self, common: &mut Common, link: LinkId, why: &str) {
-        self.links.attend(link, |own| own.log_dropped(why, common.now().instant));
+        self.links.attend(link, |attendance| attendance.log_dropped(why, common.now().instant));
         self.close_link(common, link);
     }
 
@@ -434,7 +434,7 @@ impl Leading {
         self.former_links.limit(|server| cx.configurations.current().is_member(server));
         let joined = self.zab.learners().find(|learner| learner.link == link);
         if let Some(learner) = joined {
-            self.links.attend(link, |own| own.log_joined(learner.observer, cx.now()));
+            self.links.attend(link, |attendance| attendance.log_joined(learner.observer, cx.now()));
             self.former_links.note_joined(learner.server, link, cx.common.pipeline_mut().sessions_mut());
             // Sessions also expire between ticks, and the former holds do not cover the new owner.
             self.update_holds(cx);
@@ -443,7 +443,7 @@ impl Leading {
 
     fn note_plan(&mut self, cx: &mut Context<'_>, link: LinkId, plan: PacketType) {
         let kind = if plan == PacketType::SNAP { SyncKind::Snapshot } else { SyncKind::Diff };
-        self.links.attend(link, |own| own.note_plan(plan));
+        self.links.attend(link, |attendance| attendance.note_plan(plan));
         cx.common.count(if kind == SyncKind::Diff { Counter::DiffSyncs } else { Counter::SnapSyncs }, 1);
         self.links.note_syncing(cx.common, link, Some(kind));
     }

@@ -53,7 +53,9 @@ fn a_dropped_tree_never_replaces_a_file_and_is_reloaded_before_the_vote() {
     world.log_without_commit(bodies, item);
     world.up = BTreeSet::from([3]);
     world.run(30_000);
-    (world.up, world.logs_begin_late, world.loses_snapshots) = (BTreeSet::from([1, 2, 3]), true, true);
+    world.up = BTreeSet::from([1, 2, 3]);
+    world.logs_begin_late = true;
+    world.loses_snapshots = true;
     let has_own_write = |world: &World| world.servers[&3].published_version().znode("/uncommitted").is_some();
     assert!((0..300).any(|_| {
         world.run(100);

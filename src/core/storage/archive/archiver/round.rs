@@ -157,7 +157,7 @@ impl Archiver {
         let mut attachment = match attachment.map_or_else(|| self.attach(store, local, now), Ok) {
             Err(error) if self.may_become_known(&error, local) => {
                 // After the first write, the count begins again, because another member has yet to archive it.
-                let idle_at = Some(local.committed.zxid).filter(|own| error == ArchiveError::Unproven(*own));
+                let idle_at = Some(local.committed.zxid).filter(|zxid| error == ArchiveError::Unproven(*zxid));
                 let rounds = self.count_silence(idle_at.map(|end| (0, end)), true);
                 return if rounds < TAKEOVER_ROUNDS {
                     Ok(None)

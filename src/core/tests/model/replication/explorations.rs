@@ -233,18 +233,35 @@ fn a_reconfiguration_to_empty_voters() {
 /// Replays random walks, which also go beyond the bounds above.
 fn replay_walks(count: u64) {
     let operator = budget(4, |it| {
-        (it.crashes, it.wipes, it.lost_records, it.copies, it.restores, it.discards) = (2, 1, 1, 1, 3, 1);
+        it.crashes = 2;
+        it.wipes = 1;
+        it.lost_records = 1;
+        it.copies = 1;
+        it.restores = 3;
+        it.discards = 1;
     });
     for bound in [
         Bound { prefix: Vec::new(), budget: budget(3, |it| it.wipes = 1), ..three_voters(6, &[]) },
         Bound { budget: operator, ..three_voters(6, &[]) },
-        Bound { budget: budget(3, |it| (it.damages, it.repairs, it.wipes) = (3, 2, 1)), ..three_voters(6, &[]) },
+        Bound {
+            budget: budget(3, |it| {
+                it.damages = 3;
+                it.repairs = 2;
+                it.wipes = 1;
+            }),
+            ..three_voters(6, &[])
+        },
         with_foreign_volume(Bound {
             budget: budget(2, |it| (it.restores, it.discards) = (2, 1)),
             ..three_voters(4, &[])
         }),
         Bound {
-            budget: budget(2, |it| (it.installs, it.recoveries, it.rejoins, it.wipes) = (2, 1, 2, 1)),
+            budget: budget(2, |it| {
+                it.installs = 2;
+                it.recoveries = 1;
+                it.rejoins = 2;
+                it.wipes = 1;
+            }),
             ..three_voters(6, &[])
         },
         Bound { observers: Set::of(&[3]), budget: operator, ..three_voters(4, &[]) },

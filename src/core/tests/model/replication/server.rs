@@ -161,7 +161,10 @@ impl Server {
             replica.prepare_to_stop(self.now);
             self.run(VecDeque::new());
         }
-        (self.process, self.session, self.hang, self.can_save_proposal) = (None, None, Hang::Never, true);
+        self.process = None;
+        self.session = None;
+        self.hang = Hang::Never;
+        self.can_save_proposal = true;
         self.sent.clear();
     }
 

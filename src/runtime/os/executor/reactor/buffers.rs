@@ -126,7 +126,9 @@ impl Buffers {
         while chain.count > 0 {
             let (id, (len, next)) = (chain.first, self.links[usize::from(chain.first)]);
             let Some(left) = space.checked_sub(len.into()) else { return };
-            (space, chain.first, chain.count) = (left, next, chain.count - 1);
+            space = left;
+            chain.first = next;
+            chain.count -= 1;
             // SAFETY: a buffer in a chain was `Filled` with `len` bytes, and the kernel gets it back only below.
             read(unsafe { std::slice::from_raw_parts(self.buffer(id), len.into()) });
             self.provide(id);

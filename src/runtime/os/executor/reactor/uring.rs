@@ -243,7 +243,9 @@ impl Driver for Uring {
     fn remove(&mut self, key: usize, fd: OwnedFd) {
         self.discard(key);
         let socket = &mut self.sockets[key];
-        (socket.fd, socket.reader, socket.writer) = (Descriptor::Removed(fd), None, None);
+        socket.fd = Descriptor::Removed(fd);
+        socket.reader = None;
+        socket.writer = None;
         if socket.input == Input::Awaited {
             self.ring.cancel(key, Kind::Input, 0);
         }

@@ -143,7 +143,9 @@ impl<'a> Changes<'a> {
     /// Shows the differences between two states that no transactions connect. `at` has the zxid of the old state and the
     /// time of the new one. `timeline` is that of the old state, unless only a gap lies between them.
     pub(super) fn leap(&mut self, timeline: Option<u32>, at: Stamp, old: &Listing, new: &Listing) {
-        (self.timeline, self.at, self.since.is_reached) = (timeline, at.zxid, true);
+        self.timeline = timeline;
+        self.at = at.zxid;
+        self.since.is_reached = true;
         let cause = if timeline.is_some() { Cause::NewTimeline } else { Cause::Gap };
         let mut show = |verb, path: &str, before: &str, after: &str| {
             let action = Action { session: SessionId::NONE, verb, cause };
@@ -204,7 +206,9 @@ impl<'a> Changes<'a> {
     fn join(&mut self, time: WallTime, action: Action, path: &str) {
         let (open, is_shown) = (self.open.get(&action).map(|it| &mut self.runs[*it]), self.since.is_reached);
         if let Some(run) = open.filter(|run| time.since(run.times[1]).max(run.times[1].since(time)) <= PAUSE_MAX) {
-            (run.times[1], run.count, run.is_shown) = (time, run.count + 1, is_shown);
+            run.times[1] = time;
+            run.count += 1;
+            run.is_shown = is_shown;
             path.clone_into(&mut run.paths[1]);
             return;
         }
