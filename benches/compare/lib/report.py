@@ -146,10 +146,10 @@ class Report:
     def chart(self):
         def rates(workload):
             of = self.results["workloads"].get(workload.name, {})
-            return {side: median(of[side], FIGURES["Mean"][0]) for side in SIDES if of.get(side)}
+            return {side: median(of[side], FIGURES["Mean"][0]) for side in (OURS, APACHE, ETCD) if of.get(side)}
 
         groups = {workload.name: of for workload in HEADLINES if (of := rates(workload))}
-        return plot.bars("Operations per second. Each workload has its own scale.", groups, number, (OURS, EPOLL))
+        return plot.bars("Operations per second. Each workload has its own scale.", groups, number, (OURS,))
 
     def headlines(self):
         """The chart, and the medians that are no rates."""

@@ -4,7 +4,6 @@
     with One("apache", folder) as server:                  # runs, and answers
         server.hosts                                       # ["127.0.0.1:23456"]
         server.resident_bytes()
-        server.kill(); server.start(); server.first_read()
 
 Both kinds get the same zoo.cfg. It sets ports and folders, allows four-letter commands, and removes the connection
 limit per address. Everything else is the default: each write is synced before it is acknowledged (`forceSync`).
@@ -14,11 +13,9 @@ import os
 import re
 import shutil
 import tempfile
-import threading
 import time
 
 from tests.system import ROOT
-from tests.system.lib.client import OK, Client, Gone, Refused
 from tests.system.lib.ensemble import SAMPLE_CONFIG, Ensemble
 from tests.system.lib.servers import Server
 from tests.system.lib.servers import zoo_binary as server_binary  # noqa: F401
@@ -33,7 +30,6 @@ HEAP = ["-Xms1g", "-Xmx4g"]
 QUIET = ["-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]
 START_SECONDS_MAX = 180.0
 QUIET_SECONDS, QUIET_SECONDS_MAX = 0.2, 60.0
-PROBE = "/compare-probe"
 
 
 def in_turns(sides, rounds):
@@ -123,100 +119,6 @@ class One:
 
     def resident_bytes(self):
         return resident_bytes(self.server.pid)[0]
-
-    def make_probe(self):
-        """The znode that `first_read` reads."""
-        client = Client(self.server.host, self.server.port)
-        err, _ = client.create(PROBE, b"x" * 100)
-        client.end()
-        assert err == OK, f"create {PROBE}: {err}"
-
-    def seconds_to_first_read(self):
-        """Starts the server, and retries until a new session has read a znode. Returns the seconds since the process
-        started."""
-        begin = time.monotonic()
-        self.server.spawn()
-        while True:
-            try:
-                client = Client(self.server.host, self.server.port, connect_seconds=5.0, answer_seconds=60.0)
-                err, data, _ = client.get(PROBE)
-                took = time.monotonic() - begin
-                assert err == OK and len(data) == 100, f"get {PROBE}: {err}, {data}"
-                client.end()
-                return took
-            except (Gone, Refused):
-                pass
-            if not self.server.alive():
-                raise RuntimeError(f"{self.kind} exited during startup:\n{self.server.log_tail()}")
-            if time.monotonic() - begin > START_SECONDS_MAX:
-                raise RuntimeError(f"{self.kind} did not answer a read within {START_SECONDS_MAX:.0f} s:\n{self.server.log_tail()}")
-            time.sleep(0.002)  # the polling interval of a bounded wait
-
-    def watch_snapshots(self):
-        return SnapshotWatch(self.kind, self.server.data_folder)
-
-
-class SnapshotWatch:
-    """Polls a server's files to measure the share of time in which it writes a snapshot.
-
-    with server.watch_snapshots() as watch: ...
-    watch.share, watch.count
-    """
-
-    LOOK_SECONDS = 0.02
-    # Apache writes in pieces under the final name. A snapshot counts as running if the newest file grew within this
-    # time.
-    STILL_SECONDS = 0.25
-
-    def __init__(self, kind, data_folder):
-        self.kind = kind
-        self.folder = os.path.join(data_folder, "version-2" if kind == "apache" else "zoo-1")
-        self.over = threading.Event()
-        self.thread = threading.Thread(target=self._look, daemon=True)
-        self.looks = self.busy = 0
-        self.begun = set()
-
-    def __enter__(self):
-        self.before = {name for name in os.listdir(self.folder) if name.startswith("snapshot.")}
-        self.thread.start()
-        return self
-
-    def __exit__(self, *_):
-        self.over.set()
-        self.thread.join()
-
-    @property
-    def share(self):
-        """The share of the time in which a snapshot was being written."""
-        return self.busy / max(1, self.looks)
-
-    @property
-    def count(self):
-        """The number of snapshots that started during the measurement."""
-        return len(self.begun)
-
-    def _look(self):
-        grown_at, size = 0.0, None
-        while not self.over.wait(self.LOOK_SECONDS):
-            names = {name for name in os.listdir(self.folder) if name.startswith("snapshot.")}
-            self.looks += 1
-            if self.kind == "zoo":
-                temporary = {name for name in names if name.endswith(".tmp")}
-                self.busy += bool(temporary)
-                self.begun |= {name.removesuffix(".tmp") for name in names - self.before}
-                continue
-            new = names - self.before
-            self.begun |= new
-            if not new:
-                continue
-            newest = max(new, key=lambda name: int(name.split(".")[1], 16))
-            try:
-                now = (newest, os.path.getsize(os.path.join(self.folder, newest)))
-            except FileNotFoundError:
-                continue
-            if now != size:
-                grown_at, size = time.monotonic(), now
-            self.busy += time.monotonic() - grown_at < self.STILL_SECONDS
 
 
 class Three:

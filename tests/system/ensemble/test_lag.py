@@ -3,12 +3,6 @@
 It must go on answering its clients, must not keep the session of a dead client alive, and must still answer health checks.
 """
 
-import contextlib
-import queue
-import socket
-import threading
-import time
-
 import pytest
 
 from tests.system.lib.client import Client
@@ -19,55 +13,13 @@ CONFIG = {"tickTime": 500, "syncLimit": 20, "minSessionTimeout": 1000}
 LAG_SECONDS = 1.5
 
 
-def in_background(work, *arguments):
-    def run():
-        with contextlib.suppress(OSError):
-            work(*arguments)
-
-    threading.Thread(target=run, daemon=True).start()
-
-
-class SlowLink:
-    """A TCP proxy that delays the target's bytes by `lag` seconds."""
-
-    def __init__(self, target):
-        self.listener, self.target, self.lag = socket.create_server(("127.0.0.1", 0)), target, 0
-        self.port = self.listener.getsockname()[1]
-        in_background(self.accept)
-
-    def close(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
-        self.listener.close()
-
-    def accept(self):
-        while True:
-            near, far = self.listener.accept()[0], socket.create_connection(("127.0.0.1", self.target))
-            for source, sink in ((near, far), (far, near)):
-                backlog = queue.Queue()
-                in_background(self.receive, source, backlog, source is far)
-                in_background(self.deliver, backlog, sink)
-
-    def receive(self, source, backlog, is_delayed):
-        while data := source.recv(1 << 16):
-            backlog.put((time.monotonic() + self.lag * is_delayed, data))
-
-    @staticmethod
-    def deliver(backlog, sink):
-        while True:
-            due, data = backlog.get()
-            time.sleep(max(0, due - time.monotonic()))  # the simulated delay
-            sink.sendall(data)
-
-
 @pytest.mark.system
-def test_lag(new_ensemble, cleanup):
+def test_lag(new_ensemble):
     ensemble = new_ensemble(config=CONFIG)
     ensemble[3].keys |= admin_keys()
     ensemble.start([1, 2])
     leader, follower = ensemble[ensemble.leader()], ensemble[3]
-    link = SlowLink(ensemble.network.ports[leader.identity][1])
-    cleanup.callback(link.close)
-    follower.extra_lines = [line.replace(f":{link.target}:", f":{link.port}:") for line in follower.extra_lines]
+    link = ensemble.relay(3, leader.identity)
     ensemble.start([3])
     watcher = Client(leader)
     reader = Client(follower)

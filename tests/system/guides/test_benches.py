@@ -10,6 +10,6 @@ from tests.system import ROOT
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.parametrize("name", ["compare/run", "compare/builds", "compare/growth", "compare/pressure", "compare/targets", "counts"])
+@pytest.mark.parametrize("name", ["compare/run", "compare/builds", "compare/targets", "counts"])
 def test_a_benchmark_shows_its_help(name):
     assert subprocess.check_output([Path(ROOT, "benches", name), "--help"], text=True).startswith("usage:")

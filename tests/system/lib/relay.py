@@ -1,7 +1,9 @@
 """A TCP relay on loopback that can fail in ways that a closed port cannot."""
 
+import queue
 import socket
 import threading
+import time
 from contextlib import suppress
 
 from tests.system.lib.servers import free_port
@@ -16,6 +18,7 @@ class Relay:
     def __init__(self, target):
         self.target, self.port = target, free_port()
         self.rewrite = None  # (old, new): replaces these bytes in what the target sends
+        self.lag = 0  # seconds by which the bytes of the target arrive late
         self.is_silent = False  # new connections are accepted, and lead nowhere
         self.has_ignored = False  # whether that has happened
         self.bytes_max = None  # a connection is closed once the target has sent this many bytes on it
@@ -66,6 +69,8 @@ class Relay:
         self._pump(far, near, True)
 
     def _pump(self, source, sink, is_from_target):
+        late = queue.Queue()
+        threading.Thread(target=_deliver, args=(late, sink), daemon=True).start()
         with suppress(OSError):
             sink.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             passed = 0
@@ -75,9 +80,23 @@ class Relay:
                     _close(source)
                     self.has_cut_short = True
                     break
-                sink.sendall(data.replace(*self.rewrite) if self.rewrite and is_from_target else data)
+                data = data.replace(*self.rewrite) if self.rewrite and is_from_target else data
+                if is_from_target and self.lag:
+                    late.put((time.monotonic() + self.lag, data))
+                else:
+                    late.join()
+                    sink.sendall(data)
+        late.put(None)
         if source not in self._cut:
             _close(sink)
+
+
+def _deliver(late, sink):
+    for due, data in iter(late.get, None):
+        time.sleep(max(0, due - time.monotonic()))  # the simulated delay
+        with suppress(OSError):
+            sink.sendall(data)
+        late.task_done()
 
 
 def _close(sock):
