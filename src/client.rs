@@ -39,7 +39,13 @@
 //! # }
 //! ```
 //!
-//! [`Client::builder`] sets timeouts, credentials, a listener for connection changes, and TLS (see [`TlsBuilder`]).
+//! [`Client::builder`] sets timeouts, credentials, a listener for connection changes, and TLS. `TlsBuilder` loads the
+//! certificates, and needs the default feature `tools`.
+//!
+//! # Errors
+//!
+//! A failed call returns an [`Error`], whose [`code`](Error::code) is ZooKeeper's. The table on [`Client`] lists the codes of
+//! each call.
 //!
 //! # Threads and async code
 //!
@@ -85,5 +91,6 @@ pub use zoo_runtime::client::{
 };
 #[doc(inline)]
 pub use zoo_runtime::tls::Connector;
+#[cfg(feature = "tools")]
 #[doc(inline)]
 pub use zoo_tools::config::{TlsBuilder, TlsConfigError};

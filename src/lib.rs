@@ -28,7 +28,8 @@
 //! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`. Builds
 //! inside the checkout do not need this variable.
 //!
-//! Your program keeps its allocator. `default-features = false` saves the build of mimalloc, which only the binary uses.
+//! Your program keeps its allocator. With `default-features = false`, Cargo builds neither the command line nor the clients
+//! of the clouds. The API then lacks only `client::TlsBuilder`.
 //!
 //! | To | Use |
 //! |---|---|

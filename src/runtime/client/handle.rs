@@ -29,6 +29,29 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// All calls block. A background thread keeps the session alive and reconnects. Dropping the client
 /// [closes](Self::close) the session.
+///
+/// # Errors
+///
+/// Match on [`Error::code`]. The variants of a call, such as `get_and_watch`, fail like the call itself.
+///
+/// | Code | Calls | Cause |
+/// |---|---|---|
+/// | `NO_NODE` | all with a path, except `exists`, `watch`, `sync` and `ephemerals` | The znode does not exist. For `create`, its parent does not. |
+/// | `NODE_EXISTS` | `create` | The znode exists. |
+/// | `NO_CHILDREN_FOR_EPHEMERALS` | `create` | The parent is ephemeral. |
+/// | `BAD_VERSION` | `set`, `set_acl`, `delete`, `reconfig` | The version is not the expected one. |
+/// | `NOT_EMPTY` | `delete` | The znode has children. |
+/// | `INVALID_ACL` | `create_with`, `set_acl` | The ACL is empty or malformed. |
+/// | `NO_AUTH` | reads and writes | The ACL forbids it. For `create` and `delete`, that is the parent's ACL. |
+/// | `AUTH_FAILED` | `add_auth` | The server has rejected the credentials. |
+/// | `QUOTA_EXCEEDED` | `create`, `set` | A hard quota of the subtree is reached. |
+/// | `SYSTEM_ERROR` | writes | The server's disk or memory is full. Nothing was changed. |
+/// | `NOT_READ_ONLY` | writes | The server has no leader, and serves only reads. |
+/// | `CONNECTION_LOSS`, `REQUEST_TIMEOUT` | all | No response has arrived. A write may or may not have been applied. |
+/// | `SESSION_EXPIRED` | all | The session has ended. Create a new client. |
+///
+/// A `multi` fails with the code of its first failed operation, and then changes nothing. An invalid path has no code: it
+/// fails with [`ErrorKind::InvalidPath`], and nothing is sent.
 pub struct Client {
     pub(super) shared: Arc<Shared>,
     thread: Mutex<Option<JoinHandle<()>>>,
