@@ -137,7 +137,7 @@ def test_top(browser, new_ensemble):
     owner = connect(members[0])
     create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
     create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
-    assert owner.create("/empty", b"").err == OK
+    assert owner.create("/empty", b"").err == 0
     clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
     with watched(browser, members[0]):
         browser.open(url(members[0], "#top"))

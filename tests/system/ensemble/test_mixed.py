@@ -426,9 +426,12 @@ def test_gap_in_apaches_log(ensemble, load):
     ensemble.replace(1, "zoo", keeps_data=True)
     alarms = justified_alarms(apache)
     back(ensemble, load, 1)
-    # Debian's release must leave the gap. If another release's thread survives, there is nothing to report.
-    if alarms or "ZOO_APACHE_CP" not in os.environ:
-        assert alarms and events(ensemble[1], INCOMPLETE)
+    reported = events(ensemble[1], INCOMPLETE)
+    if "ZOO_APACHE_CP" in os.environ:
+        alarms.append(INCOMPLETE)  # Some releases leave no gap, and 3.6 leaves one without a word.
+    else:
+        assert alarms and reported
+    if reported:
         wait_event(ensemble[1], "vote now counts")
     check_no_alarm([ensemble[1]], *ELECTION, "snapshotSizeFactor", *alarms)
 

@@ -13,7 +13,7 @@ def until(condition):
 AFTER = {
     "watch -R -d /shop &": "> events &" + until("grep 'Watching /shop' events"),
     "set /shop/config/color green": until("grep 'NodeDataChanged.*green' events"),
-    # A watch misses a change while it reconnects. A reader is not that fast.
+    # A watch misses a change while it reconnects. The reader waits for its line `Reconnected`.
     "set /shop/config/color red": "\nuntil grep 'NodeDataChanged.*red' events; do zoo-server shell set /shop/config/color red; done",
 }
 

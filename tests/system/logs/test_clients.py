@@ -1,6 +1,7 @@
 """What the default log says about sessions, refused clients and slow requests."""
 
 import os
+import re
 import signal
 import socket
 import time
@@ -194,3 +195,12 @@ def test_a_pause_is_logged(server):
     time.sleep(2)  # the length of the fault
     os.kill(server.pid, signal.SIGCONT)
     wait_for("the pause is logged", lambda: any(int(line["paused_ms"]) >= 1400 for line in events(server, "paused_ms=")))
+
+
+def test_a_write_beyond_the_memory_quota_names_its_client_and_path(start_server):
+    server = start_server({"zoo.memory.quota": "1m"})
+    client = Client(server, source="127.0.0.9")
+    assert [client.create(f"/{name}", bytes(600_000)).err == OK for name in "abc"] == [True, True, False]
+    wait_for("the line", lambda: re.search('its memory quota.* client="127.0.0.9" path="/c"', server.log()))
+    done = zoo_server("run", server.config_file, "--check", "-D", "zoo.memory=256m", "-D", "zoo.memory.quota=1g")
+    assert "zoo.memory.quota cannot be reached" in done.stderr, done

@@ -1,5 +1,6 @@
 """The default log explains each change of the quorum, and ordinary procedures raise no alarm."""
 
+import re
 import signal
 import struct
 from pathlib import Path
@@ -129,3 +130,14 @@ def test_an_idle_migration_with_a_backup(new_ensemble, tmp_path):
     write(ensemble, leader, "after")
     wait_event(ensemble[identity], "archiving timeline=1")
     check_no_alarm(ensemble.members.values())
+
+
+def test_another_member_list_is_reported_although_it_prevents_the_election(new_ensemble):
+    ensemble = new_ensemble()
+    ensemble[2].extra_lines = [*ensemble[2].extra_lines, *(f"server.{each}=127.0.0.1:{each}:{each + 10}" for each in (4, 5))]
+    ensemble.spawn([1, 2])
+    for identity in (1, 2):
+        ensemble.wait("the warning", lambda: f"all servers server={3 - identity} " in ensemble[identity].log())
+        assert ensemble[identity].log().count("member list differs") == 1
+    ensemble.wait("the start", lambda: re.search(r'server started .* id=2 members="1=\S+,5=127.0.0.1:5"', ensemble[2].log()))
+    assert not ensemble[2].mode()

@@ -3,6 +3,7 @@
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
@@ -340,3 +341,36 @@ def test_a_killed_run_is_repeated(archive_of, server):
     tree = znodes(client)
     calm, killed = ({path.removeprefix(top): it for path, it in tree.items() if path.startswith(top)} for top in ("/calm", interrupted))
     assert contents(calm) == contents(killed) and counters(calm) == counters(killed) and len(calm) == len(content) + 1
+
+
+def test_from_the_servers_own_files_until_a_purge(start_server, tmp_path):
+    """Later snapshots do no harm, as long as one from before the mistake is left."""
+    server = start_server({"dataLogDir": tmp_path / "log", "snapCount": 20, "autopurge.purgeInterval": 0, "preAllocSize": 64})
+    client = Client(server)
+
+    def newest_snapshot():
+        return max((int(path.suffix[1:], 16) for path in Path(server.data_folder).glob("zoo-1/snapshot.*[0-9a-f]")), default=0)
+
+    def take_snapshots(count):
+        for _ in range(count):
+            before = max(newest_snapshot(), client.last_zxid)
+            wait_for("a snapshot", lambda: client.set("/", bytes(500_000)).err == OK and newest_snapshot() > before)
+
+    take_snapshots(4)
+    succeeds("purge", server.config_file, "-n", "3")
+    for path, flags in [("/app", 0), ("/app/config", 0), ("/app/job-", SEQUENTIAL), ("/app/owner", EPHEMERAL)]:
+        assert client.create(path, path.encode(), flags=flags).err == OK
+    wanted = {path: value for path, value in contents(znodes(client)).items() if path.startswith("/app") and path != "/app/owner"}
+    delete_all(client, "/app")
+    take_snapshots(2)
+    (line,) = (line for line in zoo_server("backup", "history", server.config_file, "/app").stdout.splitlines() if " delete " in line)
+    command = "backup", "extract", server.config_file, "/app", "--server", server.address
+    assert "needs --to-zxid" in zoo_server(*command).stderr
+    succeeds(*command, *line.split()[-2:])
+    assert {path: value for path, value in contents(znodes(client)).items() if path.startswith("/app")} == wanted
+    assert int(client.create("/app/job-", flags=SEQUENTIAL).path[-10:]) > 1
+
+    take_snapshots(8)
+    succeeds("purge", server.config_file, "-n", "3")
+    done = zoo_server(*command, *line.split()[-2:])
+    assert done.returncode == 1 and "If a purge has removed that state" in done.stderr, done

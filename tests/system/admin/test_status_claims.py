@@ -1,0 +1,122 @@
+"""`zoo-server status` gives one verdict however it is asked, and claims only what it has seen."""
+
+import os
+import re
+import shutil
+
+import pytest
+
+from tests.system.lib.client import OK, Client, Gone
+from tests.system.lib.clocks import DAY, Clock
+from tests.system.lib.commands import client_port_status, status, zoo_server
+from tests.system.lib.servers import NETTY_CLASS_PATH, free_port
+from tests.system.lib.wait import wait_for
+from tests.system.lib.web import admin_address, admin_keys, fetch
+
+HARMFUL = ("recover", "initialize", "discard", "Start the voters", "restore")
+
+
+def table(*addresses, options=()):
+    return zoo_server("status", "--timeout", "30s", *options, "--server", ",".join(addresses)).stdout
+
+
+def certificates(folder, *options, **more):
+    """The keys of a TLS port, and the options of its client."""
+    zoo_server("certs", "127.0.0.1", "operator", "--out", folder, *options, check=True, **more)
+    keys = {"ssl.keyStore.location": folder / "127.0.0.1/member.pem", "ssl.trustStore.location": folder / "ca.pem"}
+    keys |= {"secureClientPort": free_port(), "secureClientPortAddress": "127.0.0.1"}
+    return keys, ["--cacert", str(folder / "ca.pem"), "--cert", str(folder / "operator/member.pem")]
+
+
+@pytest.mark.parametrize("has_admin_port", [True, False])
+def test_every_port_shows_a_failing_backup(start_server, tmp_path, has_admin_port):
+    keys, tls = certificates(tmp_path / "ca")
+    (tmp_path / "file").touch()
+    keys |= {"zoo.backup.store": tmp_path / "file/store", "zoo.backup.interval": "1s", "4lw.commands.whitelist": "srvr"}
+    server = start_server(keys | (admin_keys() if has_admin_port else {"admin.enableServer": "false"}))
+    wait_for("the backup fails", lambda: "backup_late" in server.four_letters("srvr"))
+    answers = [status(server.address), status(f"127.0.0.1:{server.secure_port}", options=tls), client_port_status(server)]
+    for answer in answers + [status(admin_address(server))] if has_admin_port else answers:
+        assert answer["verdict"] == "degraded" and answer["servers"][0]["backup"]["error"] in answer["reason"], answer
+
+
+@pytest.mark.parametrize("kind", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
+def test_tls_is_blamed_only_on_a_tls_port(start_server, tmp_path, kind):
+    keys, _ = certificates(tmp_path)
+    netty = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory"}
+    server = start_server(keys | {"maxClientCnxns": 2} | (netty if kind == "apache" else {}), kind=kind, class_path=NETTY_CLASS_PATH)
+    answer = status(f"127.0.0.1:{server.secure_port}")
+    assert answer["verdict"] == "unknown" and "requires TLS" in answer["servers"][0]["reason"], answer
+
+    def connect():
+        try:
+            return Client(server)
+        except (Gone, OSError):  # The connection of an earlier question may still count.
+            return None
+
+    with wait_for("a first client", connect), wait_for("a second client", connect):
+        answer = status(server.address)
+        assert answer["verdict"] == "unknown" and "TLS" not in answer["servers"][0]["reason"], answer
+
+
+@pytest.mark.namespaces
+@pytest.mark.system
+def test_advice_follows_from_all_members(new_ensemble):
+    ensemble = new_ensemble(network="namespaces")
+    for member in ensemble.members.values():
+        member.keys |= admin_keys() | {"admin.serverAddress": member.host}
+    ensemble.start()
+    assert Client(ensemble[1]).create("/a").err == OK
+    everyone = [member.address for member in ensemble.members.values()]
+
+    def advice(own_remedy, *addresses):
+        ensemble.wait("the member waits", lambda: own_remedy in ensemble[3].figures().get("zk_wait_remedy", ""))
+        text = table(*addresses)
+        assert not [word for word in HARMFUL if word in text.replace("recovering", "")], text
+        return text
+
+    ensemble.cut({3}, {1, 2})
+    ensemble.wait("the others serve", lambda: {ensemble[1].mode(), ensemble[2].mode()} == {"leader", "follower"})
+    for own_remedy in ("recover", "initialize"):
+        text = advice(own_remedy, *everyone)
+        assert "The other members have a leader" in text and "\ndegraded: " in text, text
+        # The others have admin ports with other numbers, so this member may not know where to ask them.
+        assert re.search(r"\n(degraded|unknown): ", advice(own_remedy, everyone[2]))
+        ensemble.kill(3)
+        ensemble.wipe(3)
+        ensemble.spawn([3])
+
+    ensemble.cut({1}, {2})
+    ensemble.wait("nobody serves", lambda: all("has no leader" in ensemble[each].figures().get("zk_wait_reason", "") for each in (1, 2)))
+    text = advice("initialize", *everyone)
+    assert "The voters are running" in text and "\nunavailable: " in text, text
+    ensemble.kill(1, 2)
+    assert "Start the voters that are down" in table(*everyone)
+
+
+@pytest.mark.cc
+def test_an_expired_certificate_is_named_without_a_flood(new_ensemble, tmp_path):
+    clock = Clock(tmp_path)
+    certificates(tmp_path / "ca")
+    shutil.copy(tmp_path / "ca/127.0.0.1/member.pem", tmp_path / "valid.pem")
+    clock.set(-2 * DAY)
+    certificates(tmp_path / "ca", "--valid-for", "1d", env=os.environ | clock.environment)
+    ensemble = new_ensemble(config={"sslQuorum": "true", "ssl.quorum.trustStore.location": tmp_path / "ca/ca.pem"})
+    for identity, member in ensemble.members.items():
+        store = tmp_path / ("ca/127.0.0.1/member.pem" if identity == 3 else "valid.pem")
+        member.keys |= admin_keys() | {"ssl.quorum.keyStore.location": store}
+    ensemble.start([1, 2])
+    ensemble.spawn([3])
+    member = ensemble[3]
+    ensemble.wait("the member has started", member.is_started)
+    ensemble.wait("its warning", lambda: "certificate_expiring" in fetch(member, "/health/ready").json()["warning_names"])
+    ensemble.wait("the end of a period of the log", lambda: "suppressed repeats" in member.log())
+    text = table(*(each.address for each in ensemble.members.values()))
+    assert "has expired" in text and "expires soon" not in text + member.log() and not any(word in text for word in HARMFUL), text
+    before_summary = member.log().split("suppressed repeats")[0]
+    assert before_summary.count(" WARN ensemble") <= 8, before_summary
+
+
+def test_a_new_backup_has_no_line_about_what_is_unknown(start_server, tmp_path):
+    server = start_server({"zoo.backup.store": tmp_path, "zoo.backup.interval": "1h"})
+    assert "unknown" not in table(server.address)
