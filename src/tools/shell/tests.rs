@@ -169,12 +169,24 @@ fn history_and_redo() {
 
 #[test]
 fn an_unknown_command_gets_one_line() {
-    let (mut shell, _, err) = shell(Form::Text);
+    let (mut shell, _, err) = shell_as(Form::Text, false);
     for (line, hint) in
         [("craete", "Did you mean create?"), ("getacl", "Did you mean getAcl?"), ("foo", "`help` lists the commands.")]
     {
         shell.take_line(line);
         assert_eq!((shell.last, err.take()), (EXIT_UNKNOWN, format!("Command not found {line}. {hint}\n")));
+    }
+}
+
+#[test]
+fn zkcli_answers_an_unknown_command_with_the_list_of_commands() {
+    let (mut shell, _, err) = shell(Form::Text);
+    shell.take_line("foo");
+    assert_eq!(shell.last, EXIT_UNKNOWN);
+    let complaint = err.take();
+    assert!(complaint.ends_with("\nCommand not found foo\n"), "{complaint}");
+    for command in COMMANDS {
+        assert!(complaint.contains(&format!("\t{}", command.usage())), "{}", command.name);
     }
     shell.take_line("close");
     assert_eq!(err.take(), "\nWATCHER::\n\nWatchedEvent state:Closed type:None path:null\n", "same message as zkCli");
@@ -203,7 +215,7 @@ fn every_command_writes_one_json_object() {
         (
             "nonsense",
             json!({ "command": "nonsense", "error": {
-            "message": "Command not found nonsense. `help` lists the commands.", "code": null, "name": null,
+            "message": "Command not found nonsense", "code": null, "name": null,
         } }),
         ),
         ("quit", json!({ "command": "quit" })),

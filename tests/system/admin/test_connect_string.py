@@ -47,7 +47,9 @@ def test_three_members_with_default_ports_on_one_host(new_ensemble, cleanup):
 def test_the_admin_port_of_another_server_is_not_used(start_admin, cleanup):
     """A server in a container names a port that belongs to another server on the host."""
     other = start_admin()
-    answers = {b"srvr": other.four_letters("srvr"), b"admp": json.dumps(json.loads(other.four_letters("admp")) | {"process": "1"})}
+    told = json.loads(other.four_letters("admp")) | {"process": "1"}
+    told["health"]["io"] = "its own"
+    answers = {b"srvr": other.four_letters("srvr"), b"admp": json.dumps(told)}
 
     def answer(connection, *_):
         connection.sendall(answers.get(connection.recv(100)[:4], "").encode())
@@ -58,4 +60,4 @@ def test_the_admin_port_of_another_server_is_not_used(start_admin, cleanup):
     address = f"127.0.0.1:{mapped.server_address[1]}"
     done = zoo_server("limit", "ip:10.0.0.7", "--requests", "1", "--force", "--server", address)
     assert done.returncode == 1 and "another server answers there" in done.stderr, done
-    assert status(address)["servers"][0]["io"] is None
+    assert status(address)["servers"][0]["io"] == "its own"

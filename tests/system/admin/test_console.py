@@ -137,7 +137,7 @@ def test_top(browser, new_ensemble):
     owner = connect(members[0])
     create(owner, "/private", acls=[(ALL, "ip", "127.0.0.1"), (ALL, "ip", "127.0.0.2")])
     create(owner, "/private/inner", acls=[(ALL, "ip", "127.0.0.2")])
-    assert owner.create("/empty", b"").err == 0
+    assert owner.create("/empty", b"").err == owner.create("/full", b"data").err == 0
     clients = [Client(member, source=source, timeout_ms=600_000) for member, source in zip(members, ("127.0.0.2", "127.0.0.3"))]
     with watched(browser, members[0]):
         browser.open(url(members[0], "#top"))
@@ -147,8 +147,12 @@ def test_top(browser, new_ensemble):
         browser.wait_text("[aria-label=Clients] tbody tr:first-child", "ip:127.0.0.2")
         assert len(browser.texts("main table")) == 1
         shoot(browser, "top-clients")
+        browser.resize(390, 800)
+        assert browser.run("document.documentElement.scrollWidth <= 390"), "only the table may scroll sideways"
+        shoot(browser, "top-narrow")
+        browser.resize(1280, 900)
         browser.click("button", "Largest subtrees")
-        browser.wait_text("[aria-label='Largest subtrees'] td", "/private")
+        browser.wait_text("[aria-label='Largest subtrees'] td", "/full")
         assert "/empty" not in browser.text("main") and "/zookeeper" not in browser.text("main")
         browser.click("button", "Who does what")
         browser.wait_text("[aria-label='Who does what'] tr", ATTACK)

@@ -136,7 +136,8 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
     wait_status("healthy", *admin)
     ensemble.pause(*(member.identity for member in followers))
     expect(leader, "lease_overdue", role="leader")
-    assert status(admin_address(leader))["verdict"] == "unavailable"
+    assert status(admin_address(leader), options=["--alone"])["verdict"] == "unavailable"
+    assert status(admin_address(leader))["verdict"] == "unknown", "the others may have elected a new leader"
     ensemble.resume(*(member.identity for member in followers))
     wait_status("healthy", *admin)
 
@@ -225,8 +226,8 @@ def test_special_modes(patient_ensemble):
     expect(ensemble[1], "read_only", role=None)
     assert wait_state(ensemble[1], "read_only", "/health/ready?allow=leader_only,read_only").status == 200
     assert wait_state(ensemble[1], "read_only", "/health/ready?allow=leader_only").status == 503
-    output = status(ensemble[1].address)
-    assert (output["verdict"], column(output, "state")) == ("unavailable", ["read_only"]), output
+    output = status(*(member.address for member in ensemble.members.values()))
+    assert (output["verdict"], column(output, "state")[0]) == ("unavailable", "read_only"), output
     ensemble.spawn([2, 3])
     output = wait_status("healthy", *map(admin_address, ensemble.members.values()))
     leader = ensemble[output["servers"][0]["leader"]]

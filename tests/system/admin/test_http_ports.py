@@ -57,7 +57,7 @@ def test_force_https(start_admin):
     output = status(*addresses, options=["--cacert", store("ca.pem")])
     assert output["verdict"] == "healthy", output
     assert all("--tls" in one["reason"] for one in status(*addresses)["servers"]), status(*addresses)
-    assert status(*addresses, options=["--cacert", store("untrusted.pem")])["reason"] == "no server responds"
+    assert status(*addresses, options=["--cacert", store("untrusted.pem")])["reason"] == "no server could be asked"
 
 
 def test_port_unification(start_admin):
@@ -77,7 +77,7 @@ def test_client_certificates(start_admin):
         for certificate in (None, "untrusted.pem", "client_expired.pem"):
             assert is_rejected(server, client_context(certificate, version)), (certificate, version)
     trust = ["--cacert", store("ca.pem")]
-    assert status(admin_address(server), options=trust)["verdict"] == "unavailable"
+    assert status(admin_address(server), options=trust)["verdict"] == "unknown"
     assert status(admin_address(server), options=[*trust, "--cert", store("client.pem")])["verdict"] == "healthy"
 
 

@@ -44,7 +44,9 @@ def test_every_port_shows_a_failing_backup(start_server, tmp_path, has_admin_por
 def test_tls_is_blamed_only_on_a_tls_port(start_server, tmp_path, kind):
     keys, _ = certificates(tmp_path)
     netty = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory"}
-    server = start_server(keys | {"maxClientCnxns": 2} | (netty if kind == "apache" else {}), kind=kind, class_path=NETTY_CLASS_PATH)
+    server = start_server(
+        keys | {"maxClientCnxns": 2} | (netty if kind == "apache" else {}), kind=f"apache@{NETTY_CLASS_PATH}" if kind == "apache" else kind
+    )
     answer = status(f"127.0.0.1:{server.secure_port}")
     assert answer["verdict"] == "unknown" and "requires TLS" in answer["servers"][0]["reason"], answer
 

@@ -65,11 +65,13 @@ def interfaces(member, health):
         *(f'zoo_waits_for{{server="{voter}"' for voter in waits_for),
     ]
     scraped = [line for line in fetch(member, "/metrics").body.decode().splitlines() if line.endswith((" 1", " 1.0"))]
-    table = zoo_server("status", "--timeout", "30s", "--server", addresses[0]).stdout
+    table = zoo_server("status", "--timeout", "30s", "--alone", "--server", addresses[0]).stdout
     console = fetch(member, "/console/api/overview", headers={"X-Zoo-Console": "1"}).json().get("state", {})
     return {
         "status --json": all(
-            server[key] == health[key] for server in status(*addresses)["servers"] + client_port_status(member)["servers"] for key in keys
+            server[key] == health[key]
+            for server in status(*addresses, options=["--alone"])["servers"] + client_port_status(member)["servers"]
+            for key in keys
         ),
         "status": all(text in table for text in (f" {trust} ", reason, remedy)),
         "mntr": [line for line in member.ask("mntr").splitlines() if not line.startswith(("zk_scrub_", "zk_health_warnings"))] == mntr,

@@ -483,7 +483,7 @@ def test_tls_shell(kind, tls_server, tmp_path):
         ),
         (["--cacert", store("untrusted.pem"), "-server", address], "the server's certificate is not trusted"),
         (["-server", address], "or expect TLS on this port"),
-        ([*pem, "-server", f"localhost:{server.port}"], "the server ended the TLS handshake"),
+        ([*pem, "-server", f"localhost:{server.port}"], "the server closed the connection in the TLS handshake"),
     ]:
         code, _, error = ours("shell", "-q", *words, "ls", "/")
         assert code == 1 and complaint in error, (words, code, error)

@@ -44,7 +44,8 @@ impl Ensemble<'_> {
             return self.servers.iter().all(is_unknown);
         }
         let are_voters_known = self.servers.iter().any(|server| server.is_voter);
-        let out = self.servers.iter().filter(|it| !is_unknown(it) && (it.is_voter || !are_voters_known));
+        let out =
+            self.servers.iter().filter(|it| !is_unknown(it) && (it.is_voter || it.id.is_none() || !are_voters_known));
         // Two addresses may belong to one member.
         let out: BTreeSet<_> = out.map(|server| server.id.ok_or(&server.name)).collect();
         // Apache's server does not tell its voters while it has no leader. Most ensembles have three or more.

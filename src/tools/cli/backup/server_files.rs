@@ -98,7 +98,7 @@ impl Files {
     }
 }
 
-pub(super) fn failure(location: &Location, error: &StorageError) -> Failure {
+pub(super) fn unreadable(location: &Location, error: &StorageError) -> Failure {
     let advice = match error {
         StorageError::Later { .. } => LATER,
         _ => "if the server has a dataLogDir, name its zoo.cfg; `zoo-server log verify` shows any damage",

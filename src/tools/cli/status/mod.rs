@@ -92,6 +92,11 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }
+        // A member that could not be asked may be one of the named addresses that are down. Its row would only confuse.
+        let verdict = Verdict::of(&survey.servers(), None);
+        if args.can_stop.is_none() && verdict.level == Level::Unavailable && verdict.is_certain {
+            survey.answers.retain(|answer| answer.is_named || !answer.is_unknown());
+        }
     }
     let servers = survey.servers();
     let verdict = if args.alone { Verdict::of_only(&servers) } else { Verdict::of(&servers, None) };

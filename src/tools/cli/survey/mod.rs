@@ -72,6 +72,10 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    pub(super) const fn is_unknown(&self) -> bool {
+        matches!(self.report, Err(Miss::Unknown(_)))
+    }
+
     pub(super) fn health(&self) -> Option<&Health> {
         self.report.as_ref().ok().map(|(_, health)| health)
     }

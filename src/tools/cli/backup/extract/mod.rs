@@ -18,7 +18,7 @@ use zoo_runtime::client::{Client, Error, ErrorCode};
 use self::later::{Later, Mistake};
 use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
-use super::server_files::{self, Folders};
+use super::server_files::{Folders, unreadable};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::{ConnectArgs, ServerArgs};
@@ -108,10 +108,10 @@ fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<
     let advice = "`zoo-server backup history` prints that option for each change";
     let unnamed =
         || Failure::new(EXIT_CONFIG, "a state in a server's files needs --to-zxid", Some(&args.store), Some(advice));
-    let (target, unreadable) =
-        (args.target.to_zxid.ok_or_else(unnamed)?, |error| server_files::failure(&args.store, &error));
-    let mut files = folders.open(true).map_err(unreadable)?;
-    let mut tree = files.oldest_tree().map_err(unreadable)?;
+    let target = args.target.to_zxid.ok_or_else(unnamed)?;
+    let failed = |error| unreadable(&args.store, &error);
+    let mut files = folders.open(true).map_err(failed)?;
+    let mut tree = files.oldest_tree().map_err(failed)?;
     let (first, mut line) = (tree.view().zxid(), ProgressLine::new());
     let mut reached = first;
     let replay = |zxid: Zxid, payload: &[u8]| {
@@ -124,7 +124,7 @@ fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<
             reached = zxid;
         }
     };
-    let last = files.records(first, replay).map_err(unreadable)?;
+    let last = files.records(first, replay).map_err(failed)?;
     if reached != target {
         let problem = format!("the server's files have no state at {target}; they reach from {first} to {last}");
         let advice = "check the zxid. If a purge has removed that state, try another member's files, or an archive";
@@ -132,7 +132,7 @@ fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<
     }
     let (archived, mut later) = (tree.view(), Later::default());
     check_state(archived, args)?;
-    files.records(target, |zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(unreadable)?;
+    files.records(target, |zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(failed)?;
     // The files of a long extraction would keep their disk space.
     drop(files);
     extract(archived, &later, args, client)

@@ -14,7 +14,7 @@ use zoo_runtime::os::clock;
 
 use self::changes::Changes;
 use super::common::{self, failure, parse_time, stamp_text};
-use super::server_files::{self, Folders};
+use super::server_files::{Folders, unreadable};
 use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
 use crate::store::Location;
@@ -56,7 +56,7 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
         Failure::new(EXIT_CONFIG, format!("{}: {error}", args.path), None, Some("name a znode, such as /app"))
     })?;
     match Folders::at(&args.store, args.timeline)? {
-        Some(folders) => of_server(&folders, args).map_err(|error| server_files::failure(&args.store, &error)),
+        Some(folders) => of_server(&folders, args).map_err(|error| unreadable(&args.store, &error)),
         None => of_archive(&*args.store.open(), args).map_err(|error| failure(&args.store, &error)),
     }
 }
