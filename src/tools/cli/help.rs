@@ -1,5 +1,6 @@
 //! Arranges the help: the commands by topic, and for `-h` only what fits on one screen.
 
+use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
 
 /// The options below a heading that `-h` shows. All others below a heading are only in `--help`.
@@ -47,4 +48,13 @@ fn grouped(command: Command) -> Command {
         }
     }
     command.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))
+}
+
+/// For `restore`, clap would suggest `recover`, and for `extract`, `export`. Both do something else.
+pub(super) fn suggest_backup(program: &Command, error: &mut clap::Error) {
+    if let Some(ContextValue::String(name)) = error.get(ContextKind::InvalidSubcommand)
+        && program.find_subcommand("backup").is_some_and(|backup| backup.find_subcommand(name).is_some())
+    {
+        error.insert(ContextKind::SuggestedSubcommand, ContextValue::String(format!("backup {name}")));
+    }
 }

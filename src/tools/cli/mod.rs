@@ -82,7 +82,8 @@ fn parse(fault_injection: FaultInjection) -> Cli {
         }
     };
     let matches = shell::parse_with_zkcli(help::arranged(command), std::env::args_os());
-    matches.and_then(|matches| checked(&matches)).unwrap_or_else(|error| {
+    matches.and_then(|matches| checked(&matches)).unwrap_or_else(|mut error| {
+        help::suggest_backup(&Cli::command(), &mut error);
         // clap quotes an invalid value.
         let text = error.to_string();
         let masked = crate::config::without_secrets(&text);

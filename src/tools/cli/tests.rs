@@ -148,6 +148,13 @@ fn the_short_help_fits_on_a_screen() {
 }
 
 #[test]
+fn a_command_of_backup_is_not_mistaken_for_another() {
+    let mut error = parse("zoo-server restore").unwrap_err();
+    help::suggest_backup(&Cli::command(), &mut error);
+    assert!(error.to_string().contains("'backup restore'") && !error.to_string().contains("recover"), "{error}");
+}
+
+#[test]
 fn nothing_is_ignored() {
     for (valid, extra) in [
         ("status --server a", "b"),

@@ -142,7 +142,13 @@ pub(super) fn text(command: &str) -> Option<&'static str> {
     TEXTS.iter().find(|(name, _)| *name == command).map(|(_, text)| *text)
 }
 
-/// The names of all commands.
-pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    TEXTS.iter().map(|(name, _)| *name)
+/// What other shells, and earlier versions of zkCli, call a command.
+const SYNONYMS: [(&str, &str); 4] = [("cat", "get"), ("mkdir", "create"), ("rm", "delete"), ("rmr", "deleteall")];
+
+/// The command that the user probably meant by an unknown `name`.
+pub(super) fn nearest(name: &str) -> Option<&'static str> {
+    let distance = |known: &str| strsim::osa_distance(&name.to_lowercase(), &known.to_lowercase());
+    let similar = TEXTS.iter().map(|(known, _)| *known).min_by_key(|known| distance(known));
+    let synonym = SYNONYMS.iter().find(|(word, _)| *word == name).map(|(_, known)| *known);
+    synonym.or_else(|| similar.filter(|known| distance(known) <= 1 + name.len() / 5))
 }

@@ -259,9 +259,7 @@ impl Shell {
             self.screen.print_error(usage());
             return Failure::from(format!("Command not found {name}")).exit(EXIT_UNKNOWN);
         }
-        let distance = |known: &str| strsim::osa_distance(&name.to_lowercase(), &known.to_lowercase());
-        let nearest =
-            help::names().min_by_key(|known| distance(known)).filter(|known| distance(known) <= 1 + name.len() / 5);
+        let nearest = help::nearest(name);
         let hint =
             nearest.map_or_else(|| "`help` lists the commands.".to_owned(), |known| format!("Did you mean {known}?"));
         Failure::from(format!("Command not found {name}. {hint}")).exit(EXIT_UNKNOWN)

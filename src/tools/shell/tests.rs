@@ -170,9 +170,12 @@ fn history_and_redo() {
 #[test]
 fn an_unknown_command_gets_one_line() {
     let (mut shell, _, err) = shell_as(Form::Text, false);
-    for (line, hint) in
-        [("craete", "Did you mean create?"), ("getacl", "Did you mean getAcl?"), ("foo", "`help` lists the commands.")]
-    {
+    for (line, hint) in [
+        ("craete", "Did you mean create?"),
+        ("getacl", "Did you mean getAcl?"),
+        ("rmr", "Did you mean deleteall?"),
+        ("foo", "`help` lists the commands."),
+    ] {
         shell.take_line(line);
         assert_eq!((shell.last, err.take()), (EXIT_UNKNOWN, format!("Command not found {line}. {hint}\n")));
     }
