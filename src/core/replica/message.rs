@@ -282,6 +282,8 @@ pub struct Condition {
     pub is_disk_full: bool,
     /// Whether the log has also used up the space that it had allocated, so that writes are refused.
     pub is_log_exhausted: bool,
+    /// On a leader: whether it refuses writes, because too few voters have disk space.
+    pub is_quorum_full: bool,
     /// Whether a member's log has made no progress for so long that the member would not lead.
     pub is_log_hanging: bool,
     /// Whether writes that add data are refused for lack of memory.

@@ -271,6 +271,7 @@ impl Replica {
             synced_voters: self.member().and_then(Member::synced_voters),
             is_disk_full: self.common.space().is_disk_full(),
             is_log_exhausted: self.common.space().is_exhausted(),
+            is_quorum_full: self.common.space().is_quorum_full(),
             is_log_hanging: self.member().is_some_and(Member::is_log_hanging),
             is_memory_low: self.common.pipeline().refuses_growth(),
             tree_bytes: self.common.pipeline().view().approximate_memory(),

@@ -9,7 +9,7 @@ use super::wire;
 
 /// The remedy of a member whose vote does not count yet. It is wrong if the other voters run.
 pub(crate) const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
-    write. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
+    write. If they run, this member is cut off from them, so check the network. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
     lose acknowledged writes.";
 
 /// How far a member's history is trusted, and what the member waits for.

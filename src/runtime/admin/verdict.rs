@@ -138,8 +138,8 @@ impl Ensemble<'_> {
         let advice = match self.membership {
             Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
             None => {
-                "Name all members with --server, and give the TLS options that their ports need. To judge only the \
-                     servers that you name, add --alone."
+                "The NOTE says why a server could not be asked. If a member is missing or has a wrong address, name all members \
+                 with --server. To judge only the servers that you name, add --alone."
             }
         };
         Verdict { is_certain: false, advice: vec![advice.to_owned()], ..verdict }

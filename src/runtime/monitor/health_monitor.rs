@@ -224,6 +224,7 @@ impl HealthMonitor {
                 State::LeaseOverdue
             }
             _ if condition.is_log_exhausted => State::DiskFull,
+            ServingState::Leading if condition.is_quorum_full => State::QuorumStalled,
             // A learner only forwards writes, so its own memory does not make them fail.
             ServingState::Standalone | ServingState::Leading if condition.is_memory_low => State::MemoryFull,
             _ if published.at.since(published.last_progress) > self.late_after => State::QuorumStalled,

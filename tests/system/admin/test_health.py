@@ -90,7 +90,7 @@ def test_start_and_stop(start_admin):
         expect(server, "starting", role=None, zxid=None)
         assert fetch(server, "/health/ready", "HEAD").status == 503
         output = status(admin_address(server))
-        assert (output["verdict"], output["reason"]) == ("unavailable", "the server is loading its data"), output
+        assert (output["verdict"], output["reason"]) == ("unavailable", "the server is starting; its log shows what it does"), output
         assert server.stop()[0] == 0
         server.spawn()
         expect(server, "starting")

@@ -1,15 +1,16 @@
 """`zoo-server status` gives one verdict however it is asked, and claims only what it has seen."""
 
 import os
-import re
 import shutil
+import subprocess
 
 import pytest
 
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.commands import client_port_status, status, zoo_server
-from tests.system.lib.servers import NETTY_CLASS_PATH, free_port
+from tests.system.lib.disks import SMALL_SEGMENTS, fill, give_room
+from tests.system.lib.servers import NETTY_CLASS_PATH, free_port, zoo_binary
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_address, admin_keys, fetch
 
@@ -66,7 +67,7 @@ def test_tls_is_blamed_only_on_a_tls_port(start_server, tmp_path, kind):
 def test_advice_follows_from_all_members(new_ensemble):
     ensemble = new_ensemble(network="namespaces")
     for member in ensemble.members.values():
-        member.keys |= admin_keys() | {"admin.serverAddress": member.host}
+        member.keys |= admin_keys() | {"admin.serverAddress": member.host, "admin.serverPort": 8080}
     ensemble.start()
     assert Client(ensemble[1]).create("/a").err == OK
     everyone = [member.address for member in ensemble.members.values()]
@@ -82,8 +83,11 @@ def test_advice_follows_from_all_members(new_ensemble):
     for own_remedy in ("recover", "initialize"):
         text = advice(own_remedy, *everyone)
         assert "The other members have a leader" in text and "\ndegraded: " in text, text
-        # The others have admin ports with other numbers, so this member may not know where to ask them.
-        assert re.search(r"\n(degraded|unknown): ", advice(own_remedy, everyone[2]))
+        assert "\ndegraded: " in advice(own_remedy, everyone[2])
+        # On its own machine, the silence of the others proves nothing.
+        command = ensemble.network.wrap(3, [zoo_binary(), "status", "--timeout", "2s", "--server", everyone[2]])
+        done = subprocess.run(command, capture_output=True, text=True)
+        assert done.returncode == 4 and "`initialize`" not in done.stdout and "zoo-server recover" not in done.stdout, done
         ensemble.kill(3)
         ensemble.wipe(3)
         ensemble.spawn([3])
@@ -91,9 +95,29 @@ def test_advice_follows_from_all_members(new_ensemble):
     ensemble.cut({1}, {2})
     ensemble.wait("nobody serves", lambda: all("has no leader" in ensemble[each].figures().get("zk_wait_reason", "") for each in (1, 2)))
     text = advice("initialize", *everyone)
-    assert "The voters are running" in text and "\nunavailable: " in text, text
+    assert "Enough voters are running" in text and "\nunavailable: " in text, text
     ensemble.kill(1, 2)
     assert "Start the voters that are down" in table(*everyone)
+
+
+@pytest.mark.mounts
+@pytest.mark.system
+def test_full_followers_make_the_ensemble_unavailable(mount, new_ensemble):
+    ensemble = new_ensemble(config=SMALL_SEGMENTS)
+    disks = {identity: mount("tmpfs", 96) for identity in ensemble.ids}
+    for identity, member in ensemble.members.items():
+        member.keys["dataLogDir"] = f"{disks[identity]}/log"
+    leader = ensemble.start()
+    client, everyone = Client(ensemble[leader]), [member.address for member in ensemble.members.values()]
+    followers = [disk for identity, disk in disks.items() if identity != leader]
+    for disk in followers:
+        fill(disk)
+    wait_for("a refusal", lambda: client.set("/", bytes(500_000)).err != OK)
+    wait_for("the verdict", lambda: status(*everyone)["verdict"] == "unavailable")
+    assert status(ensemble[leader].address)["verdict"] == "unavailable"
+    for disk in followers:
+        give_room(disk)
+    wait_for("the verdict", lambda: status(*everyone)["verdict"] == "healthy")
 
 
 @pytest.mark.cc

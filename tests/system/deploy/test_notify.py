@@ -71,7 +71,7 @@ def test_long_recovery(managed):
         manager.expect("STOPPING=1")
         manager.lines.clear()
         server.spawn()
-        manager.expect("STATUS=the server is loading its data")
+        manager.expect("STATUS=the server is starting; its log shows what it does")
         for _ in range(2):
             manager.expect("EXTEND_TIMEOUT_USEC=")
         assert server.stop()[0] == 0

@@ -44,7 +44,7 @@ pub enum State {
     LeaderOnly,
     /// The server serves clients.
     Serving,
-    /// The server is the leader. Its followers respond, but too few of them acknowledge its proposals.
+    /// The server is the leader. Its followers respond, but too few of them acknowledge its proposals, or have disk space.
     QuorumStalled,
     /// The log has used up its space. The server refuses writes, and still serves reads.
     DiskFull,
@@ -101,7 +101,7 @@ impl State {
 
     const fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Self::Starting => ("starting", "the server is loading its data"),
+            Self::Starting => ("starting", "the server is starting; its log shows what it does"),
             Self::Electing => ("electing", "the server has no leader"),
             Self::Synchronizing => ("synchronizing", "a leader was elected and the members are synchronizing"),
             Self::Diverged => ("diverged", "the leader lacks committed writes of this server"),
@@ -109,7 +109,7 @@ impl State {
             Self::LeaseOverdue => ("lease_overdue", "the leader or the quorum does not respond, so writes wait"),
             Self::LeaderOnly => ("leader_only", "the server leads and accepts no clients (leaderServes=no)"),
             Self::Serving => ("serving", "ready"),
-            Self::QuorumStalled => ("quorum_stalled", "too few followers acknowledge writes, so writes wait"),
+            Self::QuorumStalled => ("quorum_stalled", "too few followers can store writes, so writes wait or fail"),
             Self::DiskFull => ("disk_full", "the server's disk is full, so it refuses writes"),
             Self::MemoryFull => ("memory_full", "the memory for data is full, so writes that add data are refused"),
             Self::DiskHanging => ("disk_hanging", "a disk operation has not finished, so writes wait"),

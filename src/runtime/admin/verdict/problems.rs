@@ -83,7 +83,12 @@ impl Ensemble<'_> {
             (if self.membership.is_some() { client + admin } else { client.max(admin) }) > 1
         };
         let standalone = with_role(ServingState::Standalone).count();
-        if self.membership.is_some() && standalone > 0 {
+        let reports = || self.servers.iter().filter_map(Server::health);
+        let twin = reports()
+            .find(|one| reports().any(|other| one.id == other.id && one.role.is_some() && other.role.is_none()));
+        if let Some(id) = twin.and_then(|health| health.id) {
+            Some(Problem::new(format!("two servers have the id {}", id.0), "Check the file myid of each."))
+        } else if self.membership.is_some() && standalone > 0 {
             let names = names(with_role(ServingState::Standalone), "and");
             Some(Problem::new(
                 format!("{names} reports that it is standalone"),
@@ -114,11 +119,14 @@ impl Ensemble<'_> {
         let Server { name, host, .. } = server;
         let of_state = |health: &Health| match health.state {
             state if state.accepts_writes() => None,
-            State::Starting => Some(("is loading its data", "Wait. Its log shows the progress.".to_owned())),
+            State::Starting => {
+                Some(("is still starting", "Its log shows the progress, or what it waits for.".to_owned()))
+            }
             State::Stopping => Some(("is shutting down", format!("Start {name} again."))),
             State::Synchronizing => Some((
-                "is catching up with the leader",
-                "Wait. If this lasts, check its disk and initLimit.".to_owned(),
+                "is joining the leader",
+                "Wait. If this lasts, check its disk, initLimit and the network to the leader's quorum port."
+                    .to_owned(),
             )),
             _ => Some((
                 "is not connected to the leader",

@@ -3,41 +3,53 @@
 //! A member without a leader cannot tell a lost quorum from its own isolation. Its own remedy is for a lost quorum, and can
 //! lose writes beside a working one.
 
+use std::collections::BTreeSet;
+
 use zoo_core::ids::ServerId;
+use zoo_core::wire::trust::Trust;
 
 use super::Ensemble;
-use super::server::Server;
+use super::server::{Finding, Server};
 use crate::admin::diagnosis::{START_OR_INITIALIZE, Wait};
-use crate::admin::health::{State, Warning};
-
-const AWAIT_CATCH_UP: &str = "Wait until this member has caught up. If this lasts, read its log and the leader's.";
+use crate::admin::health::{Health, State, Warning};
 
 const JOIN_QUORUM: &str = "The other members have a leader, so leave them as they are. If this member does not join them, \
     read its log and the leader's. Check the network between their election and quorum ports, and compare their member \
     lists and their settings for TLS and SASL.";
 
-const CONNECT_VOTERS: &str = "The voters are running, so keep all data as it is. If they elect no leader, read their logs. \
+const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it is. If they elect no leader, read their logs. \
     Check the network between their election and quorum ports, and compare their member lists and their settings for TLS \
     and SASL.";
 
-const ASK_OTHERS: &str =
-    "Change nothing before you know the state of the other members, because they may have a leader.";
+const ASK_OTHERS: &str = "Change nothing before you know the state of the other members, because they may have a leader. If \
+    they do not answer here, ask them from another machine. If they are lost for good, see \"Two of three servers are gone\" \
+    in the guide.";
+
+const START_SERVER: &str = "If the server is down, start it. If it runs, check its address and the network to it.";
+
+const NAME_OTHERS: &str = "If the server is down, start it. If it is a member of an ensemble, the others may still serve: \
+    name all members with --server.";
 
 impl Ensemble<'_> {
     /// What to do about the state of `server`. `None` if nothing is needed, or if the remedy of a warning says it.
     pub(super) fn remedy<'a>(&self, server: &'a Server) -> Option<&'a str> {
+        if server.finding == Finding::Unreachable {
+            return Some(if self.servers.len() == 1 && !self.is_alone { NAME_OTHERS } else { START_SERVER });
+        }
         let health = server.health()?;
         let Some(own) = health.explanation().filter(|_| health.state != State::Diverged) else {
             return health.remedy();
         };
         let is_cause = |warning| matches!(warning, &Warning::DiskFull | &Warning::CredentialsRejected);
         let needs_only_votes = own.wait == Wait::Election || own.remedy == START_OR_INITIALIZE;
-        let advice = match health.state {
-            State::Synchronizing if self.has_quorum() => AWAIT_CATCH_UP,
-            _ if self.has_quorum() => JOIN_QUORUM,
-            _ if self.may_serve_elsewhere() => ASK_OTHERS,
-            _ if needs_only_votes && self.are_running(&health.diagnosis.as_ref()?.waits_for) => CONNECT_VOTERS,
-            _ => return Some(&own.remedy),
+        let advice = if self.has_quorum() {
+            JOIN_QUORUM
+        } else if self.may_serve_elsewhere() {
+            ASK_OTHERS
+        } else if needs_only_votes && (self.are_running(&health.diagnosis.as_ref()?.waits_for) || self.could_elect()) {
+            CONNECT_VOTERS
+        } else {
+            return Some(&own.remedy);
         };
         Some(advice).filter(|_| !health.warnings.iter().any(is_cause))
     }
@@ -46,6 +58,14 @@ impl Ensemble<'_> {
     fn has_quorum(&self) -> bool {
         let mut reports = self.servers.iter().filter_map(Server::health);
         reports.any(|health| health.role.is_some() && health.voters.is_some() && health.state != State::LeaseOverdue)
+    }
+
+    /// Whether a majority of the voters has answered, with votes that count.
+    fn could_elect(&self) -> bool {
+        let counts = |health: &&Health| health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Complete);
+        let voters = self.servers.iter().filter(|server| server.is_voter).filter_map(Server::health);
+        let ids: BTreeSet<_> = voters.filter(counts).map(|health| health.id).collect();
+        self.voters().is_some_and(|voters| ids.len() as u64 > voters / 2)
     }
 
     /// Whether all these members have answered.

@@ -77,6 +77,9 @@ fn a_verdict_claims_only_what_is_known() {
 
 #[test]
 fn independent_servers_are_not_healthy() {
+    let with_id = |health| reported(Health { id: Some(ServerId(2)), ..health });
+    let twins = [with_id(with(ServingState::Leading, State::Serving)), with_id(Health::new(State::Electing))];
+    assert!(of_addresses(&twins).ends_with("; two servers have the id 2"));
     let (leader, standalone) = (|| serving(ServingState::Leading), || serving(ServingState::Standalone));
     assert_eq!(of_addresses(&[leader(), leader()]), "degraded: more than one server claims to lead");
     for other in [ServingState::Standalone, ServingState::Following] {
@@ -194,7 +197,7 @@ fn a_members_own_remedy_is_given_only_if_the_others_confirm_its_view() {
             ([leader(State::Serving), follower.clone()], "The other members have a leader", true),
             ([leader(State::MemoryFull), Unknown], "The other members have a leader", true),
             ([Unknown, Unknown], "Change nothing", false),
-            ([electing(2), electing(3)], "The voters are running", true),
+            ([electing(2), electing(3)], "Enough voters are running", true),
             ([Unreachable, Unreachable], own, true),
             ([leader(State::LeaseOverdue), Unreachable], own, true),
         ] {

@@ -73,9 +73,10 @@ fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
 fn remedies(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
     let mut servers = BTreeMap::<&str, Vec<String>>::new();
     for (Answer { address, report, .. }, remedy) in answers.iter().zip(&verdict.remedies) {
-        let Ok((_, health)) = report else { continue };
-        let remedy = remedy.as_deref().or_else(|| (health.state == State::NotServing).then_some(NO_REASON));
-        let remedies = remedy.into_iter().chain(health.warnings.iter().map(|warning| -> &str { warning.remedy() }));
+        let health = report.as_ref().ok().map(|(_, health)| health);
+        let remedy = remedy.as_deref().or_else(|| (health?.state == State::NotServing).then_some(NO_REASON));
+        let warnings = health.iter().flat_map(|health| &health.warnings);
+        let remedies = remedy.into_iter().chain(warnings.map(|warning| -> &str { warning.remedy() }));
         for remedy in remedies {
             servers.entry(remedy).or_default().push(address.to_string());
         }

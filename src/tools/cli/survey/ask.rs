@@ -22,6 +22,8 @@ use crate::common::election;
 use crate::http::console::{OwnPorts, Target};
 
 pub(super) const TIMED_OUT: &str = "no response in time";
+pub(super) const REFUSED: &str = "connection refused";
+pub(super) const NEEDS_TLS: &str = "the port requires TLS; use --tls or --cacert";
 
 /// A TLS record with an empty ClientHello. A TLS port answers it with an alert.
 const EMPTY_HELLO: &[u8] = &[0x16, 3, 1, 0, 4, 1, 0, 0, 0];
@@ -232,7 +234,7 @@ impl Server {
             Err(error) => match error.kind() {
                 ConnectionReset | BrokenPipe => Ok(String::new()),
                 WouldBlock | TimedOut => Err(Miss::Unreachable(TIMED_OUT.to_owned())),
-                ConnectionRefused => Err(Miss::Unreachable("connection refused".to_owned())),
+                ConnectionRefused => Err(Miss::Unreachable(REFUSED.to_owned())),
                 // TLS has failed, so something runs there.
                 InvalidData | UnexpectedEof => Err(Miss::Unknown(error.to_string())),
                 _ => Err(Miss::Unreachable(error.to_string())),
@@ -247,7 +249,7 @@ impl Server {
             || client::exchange(&self.address, EMPTY_HELLO, None, self.timeout).is_ok_and(|it| is_alert(&it));
         Miss::Unknown(String::from(match response {
             _ if self.credentials.tls.is_none() && (is_alert(response) || response.is_empty() && wants_tls()) => {
-                "the port requires TLS; use --tls or --cacert"
+                NEEDS_TLS
             }
             "" => "connection closed without a response; the server's log may say why",
             _ => "unexpected response",

@@ -23,7 +23,7 @@ use zoo_runtime::admin::verdict::{self, Finding, Port};
 use zoo_runtime::client::{ConnectString, HostPort};
 use zoo_runtime::os::net::resolver;
 
-use self::ask::{Miss, Server, TIMED_OUT};
+use self::ask::{Miss, NEEDS_TLS, REFUSED, Server, TIMED_OUT};
 use crate::common::connect::{ConnectArgs, Credentials, ServerArgs};
 use crate::common::units::parse_timeout;
 
@@ -49,7 +49,7 @@ impl SurveyArgs {
         if self.servers.named().is_none() && survey.answers[0].report.is_err() {
             // The server on this machine may still be loading its data, or have only a TLS port for clients.
             let local = Survey::of(&parse_hosts(&["127.0.0.1:8080"])?, survey.credentials.clone(), self.timeout);
-            if local.answers[0].report.is_ok() {
+            if local.answers[0].report.as_ref().err().is_none_or(|miss| miss.texts().1 == NEEDS_TLS) {
                 return Ok(local);
             }
         }
@@ -168,6 +168,9 @@ impl Survey {
             let named = self.answers.iter_mut().find(|answer| answer.id.is_none() && is_own(answer));
             if let Some(named) = named {
                 named.id = Some(member.id);
+                // The operator may have named a port that is closed, while the member answers on its other one.
+                let is_missed = named.report.is_err();
+                self.answers.extend(found.find(|answer| is_missed && answer.report.is_ok()));
             } else if let Some(answer) = found.clone().find(|answer| answer.report.is_ok()).or_else(|| found.next()) {
                 self.answers.push(answer);
             } else {
@@ -184,10 +187,10 @@ impl Survey {
 
     /// Corrects the answers that cannot mean what they seem to.
     fn weigh(&mut self, membership: &Membership) {
-        let is_working = |own: &&Answer| own.health().is_some_and(|health| health.state.accepts_writes());
+        let is_working = |answer: &&Answer| answer.health().is_some_and(|health| health.state.accepts_writes());
         let working: Vec<_> = self.answers.iter().filter(is_working).cloned().collect();
-        let leads = |own: &&Answer| own.health().is_some_and(|health| health.role == Some(ServingState::Leading));
-        let epoch = |own: &Answer| Some(own.health()?.zxid?.epoch());
+        let leads = |answer: &&Answer| answer.health().is_some_and(|health| health.role == Some(ServingState::Leading));
+        let epoch = |answer: &Answer| Some(answer.health()?.zxid?.epoch());
         let found_leader = working.iter().filter(leads).find(|answer| !answer.is_named).and_then(epoch);
         let answering = self.answers.iter().filter(|answer| answer.report.is_ok()).filter_map(|answer| answer.id);
         // A member works only within a quorum. So if no quorum answers, the fault is in the addresses or in the way to them.
@@ -195,11 +198,15 @@ impl Survey {
         let lacks_leader = !working.is_empty() && !working.iter().any(|answer| leads(&answer));
         for answer in &mut self.answers {
             let is_same_leader = leads(&&*answer) && found_leader.is_some() && epoch(answer) == found_leader;
+            // Only a refusal shows that a server is down. Silence may mean that this machine is cut off from it.
+            let is_followed =
+                working.iter().filter_map(Answer::health).any(|it| it.leader.is_some() && it.leader == answer.id);
+            let may_work = |reason: &str| is_cut_off || reason != REFUSED && (working.is_empty() || is_followed);
             match (&mut answer.report, answer.is_named) {
-                (Err(Miss::Unreachable(reason)), false) if is_cut_off => {
+                (Err(Miss::Unreachable(reason)), false) if may_work(reason) => {
                     answer.report = Err(Miss::Unknown(std::mem::take(reason)));
                 }
-                (Ok((Port::Client, health)), false) if lacks_leader && health.state == State::NotServing => {
+                (Ok((Port::Client, health)), _) if lacks_leader && health.state == State::NotServing => {
                     answer.report =
                         Err(Miss::Unknown("it does not serve, which may be due to leaderServes=no".to_owned()));
                 }
@@ -307,7 +314,10 @@ impl Survey {
 /// A guessed port may belong to another server.
 fn checked(report: Result<(Port, Health), Miss>, id: ServerId) -> Result<(Port, Health), Miss> {
     let (port, health) = report?;
-    if health.id.is_some_and(|reported| reported != id) || health.role == Some(ServingState::Standalone) {
+    if health.role == Some(ServingState::Standalone) {
+        return Err(Miss::Unknown("a standalone server answers at this address".to_owned()));
+    }
+    if health.id.is_some_and(|reported| reported != id) {
         return Err(Miss::Unknown("another server answers at this address".to_owned()));
     }
     Ok((port, health))
