@@ -78,6 +78,13 @@ def test_advice_follows_from_all_members(new_ensemble):
         assert not [word for word in HARMFUL if word in text.replace("recovering", "")], text
         return text
 
+    # A closed port of a member that answers on its other one is no reason to start it.
+    ensemble[2].keys["admin.enableServer"] = "false"
+    ensemble.stop(2)
+    ensemble.start([2])
+    text = table(everyone[0], f"{ensemble[2].host}:8080")
+    assert f"the member answers at {everyone[1]}" in text and "\nunknown: " in text and "start it" not in text, text
+
     ensemble.cut({3}, {1, 2})
     ensemble.wait("the others serve", lambda: {ensemble[1].mode(), ensemble[2].mode()} == {"leader", "follower"})
     for own_remedy in ("recover", "initialize"):
@@ -98,6 +105,21 @@ def test_advice_follows_from_all_members(new_ensemble):
     assert "Enough voters are running" in text and "\nunavailable: " in text, text
     ensemble.kill(1, 2)
     assert "Start the voters that are down" in table(*everyone)
+
+
+def test_the_leaders_member_list_counts(new_ensemble):
+    ensemble = new_ensemble()
+    for member in ensemble.members.values():
+        member.keys |= admin_keys()
+    member, ports = ensemble[3], [free_port() for _ in range(6)]
+    member.keys["admin.console.members"] = ",".join(f"{each}=http://{admin_address(ensemble[each])}" for each in (1, 2))
+    strangers = ["server.4=127.0.0.1:{}:{};127.0.0.1:{}".format(*ports[:3]), "server.5=127.0.0.1:{}:{};127.0.0.1:{}".format(*ports[3:])]
+    member.extra_lines = [*member.extra_lines, *strangers]
+    ensemble.start([1, 2])
+    ensemble.spawn([3])
+    ensemble.wait("the member has started", member.is_started)
+    answer = status(member.address)
+    assert answer["verdict"] == "degraded" and sorted(other["id"] for other in answer["others"]) == [1, 2], answer
 
 
 @pytest.mark.mounts

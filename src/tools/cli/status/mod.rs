@@ -88,9 +88,12 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
         let named = survey.answers.len();
         survey.complete();
-        if args.can_stop.is_some() && survey.answers.len() > named {
+        if survey.answers.len() > named {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
+        }
+        if args.can_stop.is_none() {
+            survey.doubt_silent_voters();
         }
         // A member that could not be asked may be one of the named addresses that are down. Its row would only confuse.
         let verdict = Verdict::of(&survey.servers(), None);

@@ -136,6 +136,9 @@ impl Survey {
     /// Finds and asks the members that have not answered.
     pub(super) fn complete(&mut self) {
         let Some((membership, mut ports)) = self.identify() else { return };
+        // An earlier round may have followed a wrong list. Nobody must be told to start a server that only that list has.
+        self.answers
+            .retain(|answer| answer.is_named || answer.id.is_some_and(|id| membership.members.contains_key(&id)));
         let (known, mut jobs) = (self.answers.len(), Vec::new());
         for member in
             membership.members.values().filter(|member| self.answers.iter().all(|other| other.id != Some(member.id)))
@@ -169,8 +172,11 @@ impl Survey {
             if let Some(named) = named {
                 named.id = Some(member.id);
                 // The operator may have named a port that is closed, while the member answers on its other one.
-                let is_missed = named.report.is_err();
-                self.answers.extend(found.find(|answer| is_missed && answer.report.is_ok()));
+                if let (Err(miss), Some(other)) = (&named.report, found.find(|answer| answer.report.is_ok())) {
+                    let reason = format!("{}; the member answers at {}", miss.texts().1, other.address);
+                    named.report = Err(Miss::Unknown(reason));
+                    self.answers.push(other);
+                }
             } else if let Some(answer) = found.clone().find(|answer| answer.report.is_ok()).or_else(|| found.next()) {
                 self.answers.push(answer);
             } else {
@@ -213,6 +219,24 @@ impl Survey {
                 // A load balancer has passed `srvr` to the leader, and the question for the id to a member that follows it.
                 (Ok((Port::Client, health)), true) if is_same_leader => health.role = Some(ServingState::Following),
                 _ => {}
+            }
+        }
+    }
+
+    /// If the leader has all voters, a silent one may only be hidden from this machine. It may also have hung a moment
+    /// ago, so this is too lenient for deciding whether another member can stop.
+    pub(super) fn doubt_silent_voters(&mut self) {
+        let has_all = |health: &Health| health.synced_voters.is_some() && health.synced_voters >= health.voters;
+        if !self.answers.iter().filter_map(Answer::health).any(has_all) {
+            return;
+        }
+        let membership = self.membership.as_ref();
+        let is_voter = |answer: &Answer| membership.zip(answer.id).is_some_and(|(all, id)| all.is_participant(id));
+        for answer in self.answers.iter_mut().filter(|answer| !answer.is_named && is_voter(answer)) {
+            if let Err(Miss::Unreachable(reason)) = &answer.report
+                && reason != REFUSED
+            {
+                answer.report = Err(Miss::Unknown(reason.clone()));
             }
         }
     }
