@@ -7,7 +7,7 @@ mod history;
 mod inspect;
 mod prune;
 mod restore;
-mod server_files;
+mod server_folders;
 
 use std::process::ExitCode;
 

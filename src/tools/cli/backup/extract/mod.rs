@@ -18,7 +18,7 @@ use zoo_runtime::client::{Client, Error, ErrorCode};
 use self::later::{Later, Mistake};
 use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
-use super::server_files::{Folders, unreadable};
+use super::server_folders::{Folders, unreadable};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::{ConnectArgs, ServerArgs};

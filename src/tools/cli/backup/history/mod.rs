@@ -14,7 +14,7 @@ use zoo_runtime::os::clock;
 
 use self::changes::Changes;
 use super::common::{self, failure, parse_time, stamp_text};
-use super::server_files::{Folders, unreadable};
+use super::server_folders::{Folders, unreadable};
 use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
 use crate::store::Location;
