@@ -62,10 +62,10 @@ def _text(x, y, words, anchor="middle", more=""):
     return f'<text x="{x:g}" y="{y:g}" text-anchor="{anchor}"{more}>{html.escape(words)}</text>'
 
 
-def _frame(title, height, left):
+def _frame(title, height, left, width=WIDTH):
     """The start of an image. Its own background keeps it readable on a dark page."""
     return [
-        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" width="{WIDTH}" height="{height}" role="img" '
+        f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {height}" width="{width}" height="{height}" role="img" '
         f'aria-label="{html.escape(title)}" font-family="sans-serif" font-size="12" fill="#1f2328">',
         '<rect width="100%" height="100%" fill="#fff" />',
         _text(left, 18, title, "start", ' font-weight="bold"'),
@@ -74,17 +74,19 @@ def _frame(title, height, left):
 
 def bars(title, groups, label, highlighted):
     """Draws {group: {name: value}}, and colors the `highlighted` names. Each group has its own scale, from zero."""
-    margin, left, longest, row = 12, 350, 290, 18
+    # It is narrow, so that its text stays readable on a phone.
+    margin, left, longest, row = 12, 136, 230, 18
     out, y = [], TOP + 6
     for group, values in groups.items():
-        out.append(_text(margin, y + 11, group, "start"))
+        out.append(_text(margin, y + 11, group, "start", ' font-weight="bold"'))
+        y += row
         for name, value in values.items():
             width = round(longest * value / (max(values.values()) or 1), 1)
             bar = f'<rect x="{left}" y="{y}" width="{width}" height="{row - 4}" fill="{COLOURS[0 if name in highlighted else -1]}" />'
             out.append(_text(left - 8, y + 11, name, "end") + bar + _text(left + width + 6, y + 11, label(value), "start"))
             y += row
         y += margin
-    return "\n".join([*_frame(title, y, margin), *out, "</svg>"])
+    return "\n".join([*_frame(title, y, margin, width=440), *out, "</svg>"])
 
 
 def lines(title, x_label, y_label, series, x_axis=Logarithmic, y_axis=Logarithmic):
