@@ -71,7 +71,7 @@ def test_three_members_archive_through_a_failover_and_an_outage(store, new_ensem
     [(later_start, end)] = spans(store.address, environment=environment)
     assert start < later_start and end >= last
     check_archive()
-    assert not any(SECRET in member.log() or "internal error" in member.log() for member in members)
+    assert not any(SECRET in member.log() or "please report this bug" in member.log() for member in members)
 
 
 @pytest.mark.parametrize("store", KINDS, indirect=True)
