@@ -125,7 +125,8 @@ def test_the_leaders_member_list_counts(new_ensemble):
 @pytest.mark.mounts
 @pytest.mark.system
 def test_full_followers_make_the_ensemble_unavailable(mount, new_ensemble):
-    ensemble = new_ensemble(config=SMALL_SEGMENTS)
+    # A purge would free the disks again.
+    ensemble = new_ensemble(config=SMALL_SEGMENTS | {"autopurge.purgeInterval": 0})
     disks = {identity: mount("tmpfs", 96) for identity in ensemble.ids}
     for identity, member in ensemble.members.items():
         member.keys["dataLogDir"] = f"{disks[identity]}/log"
@@ -135,11 +136,11 @@ def test_full_followers_make_the_ensemble_unavailable(mount, new_ensemble):
     for disk in followers:
         fill(disk)
     wait_for("a refusal", lambda: client.set("/", bytes(500_000)).err != OK)
-    wait_for("the verdict", lambda: status(*everyone)["verdict"] == "unavailable")
+    wait_for(lambda: table(*everyone), lambda: status(*everyone)["verdict"] == "unavailable")
     assert status(ensemble[leader].address)["verdict"] == "unavailable"
     for disk in followers:
         give_room(disk)
-    wait_for("the verdict", lambda: status(*everyone)["verdict"] == "healthy")
+    wait_for(lambda: table(*everyone), lambda: status(*everyone)["verdict"] == "healthy")
 
 
 @pytest.mark.cc

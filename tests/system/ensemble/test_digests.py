@@ -3,7 +3,7 @@ card can. The quorum protocol has no checksums, so only the tree digest shows it
 
 import pytest
 
-from tests.system.ensemble.writes import QUICK, check_serve, start_in_turn, with_client, write
+from tests.system.ensemble.writes import QUICK, check_serve, with_client, write
 from tests.system.lib.frames import OPEN, Op, create_body
 
 SENT, RECEIVED = b"/as-sent-0", b"/altered-0"
@@ -13,8 +13,7 @@ def alter_a_record(new_ensemble, followers, can_rejoin=True):
     """Server 3 leads, and these followers log a znode under another name. Returns the ensemble and its earlier znodes."""
     ensemble = new_ensemble(config=QUICK)
     relays = [ensemble.relay(identity, 3) for identity in followers]
-    start_in_turn(ensemble, (3, 2, 1))
-    assert ensemble.wait_settled() == 3
+    assert ensemble.start([2, 3]) == ensemble.start([1]) == 3
     names = check_serve(ensemble, ensemble.ids, write(ensemble, 3, "base"))
     for relay in relays:
         relay.rewrite = SENT, RECEIVED

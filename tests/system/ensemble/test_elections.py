@@ -55,8 +55,7 @@ def test_old_votes_do_not_clear_a_loss(new_ensemble):
     log = os.path.join(ensemble[3].folder, "log")
 
     def start():
-        start_in_turn(ensemble, (3, 2, 1))
-        assert ensemble.wait_settled() == 3
+        assert ensemble.start([2, 3]) == ensemble.start([1]) == 3
 
     start()
     names = check_serve(ensemble, ensemble.ids, write(ensemble, 3, "base"))

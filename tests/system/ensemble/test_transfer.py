@@ -8,7 +8,7 @@ import pytest
 
 from tests.system.ensemble.scenario import others
 from tests.system.ensemble.steady import change_under_load, under_load
-from tests.system.ensemble.writes import check_serve, start_in_turn, write
+from tests.system.ensemble.writes import check_serve, write
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.ensemble import SAMPLE_CONFIG
@@ -189,8 +189,7 @@ def test_transfer_with_an_apache_voter(new_ensemble):
 @pytest.mark.apache
 def test_transfer_to_an_apache_majority(new_ensemble):
     ensemble = with_admin_ports(new_ensemble(["apache", "apache", "zoo"], config=ALLOWED | {"tickTime": 2000}))
-    start_in_turn(ensemble, (3, 2, 1))
-    assert ensemble.wait_settled() == 3
+    assert ensemble.start([2, 3]) == ensemble.start([1]) == 3
     names = write(ensemble, 1, "before")
     transfer(ensemble, "--wait", "60s")
     assert ensemble.wait_settled() != 3
