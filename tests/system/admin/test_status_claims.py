@@ -2,7 +2,9 @@
 
 import os
 import shutil
+import socketserver
 import subprocess
+import threading
 
 import pytest
 
@@ -105,6 +107,19 @@ def test_advice_follows_from_all_members(new_ensemble):
     assert "Enough voters are running" in text and "\nunavailable: " in text, text
     ensemble.kill(1, 2)
     assert "Start the voters that are down" in table(*everyone)
+
+
+def test_a_named_member_that_cannot_be_asked_does_not_count_for_a_stop(new_ensemble, cleanup):
+    """The leader knows that the member follows, but not its warnings."""
+    ensemble = new_ensemble()
+    leader = ensemble.start()
+    follower = min(set(ensemble.ids) - {leader})
+    closing = cleanup.enter_context(socketserver.TCPServer(("127.0.0.1", 0), lambda *_: None))
+    threading.Thread(target=closing.serve_forever, args=[0.05]).start()
+    cleanup.callback(closing.shutdown)
+    ensemble.wait("all voters follow", lambda: ensemble[leader].figures().get("zk_synced_followers") == "2")
+    named = ensemble[leader].address, ensemble[follower].address, f"127.0.0.1:{closing.server_address[1]}"
+    assert f"server {follower} must not stop" in table(*named, options=["--can-stop", str(follower)])
 
 
 def test_the_leaders_member_list_counts(new_ensemble):

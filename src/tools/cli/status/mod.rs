@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use zoo_core::ids::ServerId;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::Level;
-use zoo_runtime::admin::verdict::{CanStop, Verdict};
+use zoo_runtime::admin::verdict::{CanStop, Finding, Server, Verdict};
 use zoo_runtime::client::HostPort;
 
 use super::args::StatusArgs;
@@ -111,10 +111,21 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
             Ok((id, CanStop::No("clients cannot write even now".to_owned())))
         }
         _ if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
-        Some(membership) => Ok((id, CanStop::of(&servers, membership, id))),
+        Some(membership) => Ok((id, CanStop::of(&for_stop(&survey), membership, id))),
         None => Ok((id, CanStop::Unknown("the members could not be found; name an admin port".to_owned()))),
     };
     Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
+}
+
+/// The leader's word must not stand in for a named member that gave no report. Its certificate may have expired.
+fn for_stop(survey: &Survey) -> Vec<Server> {
+    let mut servers = survey.servers();
+    for (server, answer) in servers.iter_mut().zip(&survey.answers) {
+        if answer.is_named && answer.is_unknown() {
+            server.finding = Finding::Unreachable;
+        }
+    }
+    servers
 }
 
 fn own_port(args: &StatusArgs, file: &Path) -> Result<(HostPort, Credentials), String> {
