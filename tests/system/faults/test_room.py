@@ -14,6 +14,7 @@ from tests.system.lib.bench import bench, writes, writing
 from tests.system.lib.client import OK, SYSTEM_ERROR, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files
+from tests.system.lib.disks import fill
 from tests.system.lib.ensemble import SAMPLE_CONFIG
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.lib.wait import wait_for
@@ -92,6 +93,22 @@ def test_a_member_that_has_missed_more_than_its_volume_takes_rejoins(new_ensembl
     ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
     overwrite(ensemble[1], 1000, 100_000)
     check_never_full(ensemble[1])
+
+
+def test_a_member_that_has_received_more_than_its_volume_takes_rejoins(new_ensemble, mount):
+    """Another program has filled the volume, so the records pile up in memory until the member leaves its leader."""
+    disk = mount("tmpfs", 64)
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={1: disk})
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    fill(disk)
+    wait_for("the member leaves", lambda: overwrite(leader, 100, 100_000, 8) or "stopped following" in ensemble[1].log(), every=0)
+    missed = ensemble.zxid(leader.identity)
+    Path(disk, "ballast").unlink()
+    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    overwrite(ensemble[1], 1000, 100_000)
+    with Client(ensemble[1]) as own, Client(leader) as other:
+        assert own.get("/value0").data == other.get("/value0").data
 
 
 def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):

@@ -750,12 +750,9 @@ fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large()
         bytes_max = bytes_max.max(backlog(&world.servers[&1]).1);
     }
     assert!((100 << 20..=140 << 20).contains(&bytes_max), "the backlog reached {bytes_max} bytes");
-    assert_eq!(world.servers[&1].serving_state(), ServingState::Looking, "no vote before the log is durable");
-    let (given, _) = world.logs[&1];
-    assert!(given >= bytes_max, "all applied records are passed to the log");
+    assert_eq!(world.servers[&1].serving_state(), ServingState::Looking);
+    assert!(world.logs[&1].0 < 1 << 20, "a full log does not get the backlog");
     world.space(1, u64::MAX / 2, false);
-    let last = world.servers[&1].common().log_end();
-    world.events.push_back((1, Event::durable(last)));
     world.run(5_000);
     assert_eq!(world.servers[&1].serving_state(), ServingState::Observing);
     assert_eq!(world.servers[&1].published_version().digest(), world.servers[&3].published_version().digest());

@@ -21,7 +21,7 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
         return false;
     }
     if cx.disk.is_unloaded() {
-        tracing::info!(target: "ensemble", "the synchronization has failed, reloading the old data from disk");
+        tracing::info!(target: "ensemble", "catching up has failed, reloading the old data from disk");
         cx.disk.truncate(cx.common, Zxid::MAX);
     }
     cx.abstention.end_if_due(cx.now(), cx.full_disk.is_full());

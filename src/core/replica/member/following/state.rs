@@ -271,8 +271,11 @@ impl Following {
         }
         let keeps_connections = self.can_keep_connections(cx);
         self.uplink.hang_up(cx.common);
-        // Append the records that are still waiting for log space. Some of them may already be applied to the tree,
-        // because a quorum can commit without this server.
+        // The tree may have records that still wait for log space, because a quorum can commit without this server. So
+        // either the log takes them, or the tree goes with them. None was acknowledged, so that is like a restart.
+        if self.backlog.exceeds_volume(cx.common) && !cx.disk.has_lost_files() {
+            return rebuild::drop_tree(cx);
+        }
         self.backlog.append_all(cx.common);
         self.pending.truncate(cx.common.log_end());
         self.pending.iter().for_each(|proposals| cx.add_to_history(proposals.clone()));
