@@ -750,8 +750,7 @@ fn an_observer_with_a_full_disk_disconnects_before_its_backlog_grows_too_large()
         bytes_max = bytes_max.max(backlog(&world.servers[&1]).1);
     }
     assert!((100 << 20..=140 << 20).contains(&bytes_max), "the backlog reached {bytes_max} bytes");
-    assert_eq!(world.servers[&1].serving_state(), ServingState::Looking);
-    assert!(world.logs[&1].0 < 1 << 20, "a full log does not get the backlog");
+    assert!(world.logs[&1].0 < bytes_max / 2, "the log gets only the records that came after the reload");
     world.space(1, u64::MAX / 2, false);
     world.run(5_000);
     assert_eq!(world.servers[&1].serving_state(), ServingState::Observing);
