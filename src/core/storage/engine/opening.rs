@@ -78,7 +78,10 @@ impl LogCore {
             activity: Activity::default(),
             reports: VecDeque::new(),
         };
-        core.report_space();
+        // If the disk may be full, the first step finds that out. A report before it would claim that there is space.
+        if core.segments.has_next() || disk.free_bytes() >= core.options.segment_len_min() {
+            core.report_space();
+        }
         Ok(core)
     }
 
