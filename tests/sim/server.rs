@@ -896,6 +896,7 @@ impl World {
             Command::Snapshot(_)
             | Command::EmergencySnapshot(_)
             | Command::Unload
+            | Command::PurgeToNewest
             | Command::Hold(_)
             | Command::Tick
             | Command::Close => {}

@@ -163,7 +163,14 @@ def with_full_disk(ensemble, load, identity):
     for _ in range(2):
         grow(ensemble, 20 if ensemble[identity].kind == "zoo" else 2)
         load.progress()
-    ensemble.wait(f"server {identity} notices", lambda: ended() or "disk_full" in ensemble[identity].ask("mntr"))
+
+    def has_given_way():
+        # A member that has dropped out purges its older snapshots, and may then have space again.
+        fill(disk)
+        grow(ensemble, 1)
+        return ended() or "disk_full" in ensemble[identity].ask("mntr") and ensemble.wait_leader(but=[None]) != identity
+
+    ensemble.wait(f"server {identity} notices, and does not lead", has_given_way)
     ensemble.wait_leader(but=[identity, None])
     load.progress()
     give_room(disk)

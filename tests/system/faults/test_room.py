@@ -103,12 +103,34 @@ def test_a_member_that_has_received_more_than_its_volume_takes_rejoins(new_ensem
     ensemble.start([1])
     fill(disk)
     wait_for("the member leaves", lambda: overwrite(leader, 100, 100_000, 8) or "stopped following" in ensemble[1].log(), every=0)
+    wait_for("the reload", lambda: "reloaded the data from disk" in ensemble[1].log())
     missed = ensemble.zxid(leader.identity)
+    assert "disk space is available again" not in ensemble[1].log()
     Path(disk, "ballast").unlink()
     ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
     overwrite(ensemble[1], 1000, 100_000)
     with Client(ensemble[1]) as own, Client(leader) as other:
         assert own.get("/value0").data == other.get("/value0").data
+
+
+@pytest.mark.parametrize("missed_writes", [300, 1000], ids=["DIFF", "SNAP"])
+def test_a_member_gives_up_its_older_snapshots_to_rejoin(new_ensemble, mount, missed_writes):
+    """A burst can fill a follower's volume with its own files. Here the ballast takes what they leave, and stays."""
+    disk = mount("tmpfs", 8 * 5 + 64)
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={1: disk})
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    for _ in range(10):
+        overwrite(ensemble[1], 100, 100_000, 1, 50)
+    ensemble.kill(1)
+    assert len(data_files(disk, "snapshot.")) >= 3
+    overwrite(leader, missed_writes, 100_000, 8, 50)
+    fill(disk)
+    ensemble[1].spawn()
+    missed = ensemble.zxid(leader.identity)
+    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    with Client(ensemble[1]) as own, Client(leader) as other:
+        assert all(own.get(f"/value{number}").data == other.get(f"/value{number}").data for number in range(50))
 
 
 def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):

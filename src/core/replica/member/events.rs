@@ -8,7 +8,8 @@ use crate::election::ElectionAction;
 use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::replica::event::{Action, Event, Reloaded};
-use crate::storage::engine::Report;
+use crate::replica::message::ServingState;
+use crate::storage::engine::{Command, Report};
 use crate::wire::election::{Notification, Suspicion};
 
 pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
@@ -94,6 +95,15 @@ fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_di
     };
     cx.common.refuse_writes_if_full(has_backlog);
     cx.full_disk.note_log(cx.now(), cx.common.space().is_exhausted());
+    if cx.full_disk.is_full() && role.serving_state() == ServingState::Looking {
+        make_room_to_rejoin(cx);
+    }
+}
+
+/// A member that does not serve takes no snapshot, so no purge would ever free a volume that its own files have filled.
+/// Its older snapshots are only for the case that the newest is damaged, and the other members can help then too.
+fn make_room_to_rejoin(cx: &mut Context<'_>) {
+    cx.common.emit(Action::Log(Command::PurgeToNewest));
 }
 
 fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
@@ -181,6 +191,7 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }
+    make_room_to_rejoin(cx);
     rebuild::drop_tree(cx);
 }
 

@@ -206,6 +206,9 @@ pub enum Command {
     /// The caller has dropped its tree. Cancels a [`Command::Snapshot`] that still reads the tree, without a report.
     /// Also stops the scrub, whose repair needs the tree. [`Command::Truncate`] or [`Command::Install`] must follow.
     Unload,
+    /// Purge the older snapshots and their log, so that only the files remain that recovery needs. Does nothing if purging
+    /// is off, or while the log is rebuilt or restored.
+    PurgeToNewest,
     /// Keep files for the archiver. This replaces the previous hold. A full disk ends it.
     Hold(Hold),
     /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,

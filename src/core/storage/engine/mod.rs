@@ -236,6 +236,7 @@ impl LogCore {
                 self.snapshots.release_tree();
                 self.scrub.stop();
             }
+            Command::PurgeToNewest => self.purge_to_newest(),
             Command::Hold(hold) => self.handle_hold(hold),
             Command::Tick => self.handle_tick(),
             Command::Close => {

@@ -144,16 +144,20 @@ impl LogCore {
 
     fn choose_snapshots(&mut self) {
         let Some(oldest) = oldest_retained(&self.snapshots.on_disk, self.options.snapshots_retained) else { return };
-        let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
-        self.purge.pending_bytes += surplus as u64 * self.snapshots.newest_len;
+        self.choose_snapshots_before(oldest);
         let chosen = &mut self.purge.chosen;
-        chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
         chosen.append(&mut self.purge.leftovers);
         // The snapshot that the archiver needs waits for a later purge.
         let zxids = chosen.iter().filter_map(|name| snapshot_zxid(name));
         let held = self.purge.hold.snapshot.and_then(|from| zxids.filter(|&zxid| zxid >= from).min());
         let held = held.map(snapshot_name);
         self.purge.leftovers.extend(chosen.extract_if(.., |name| Some(&*name) == held.as_ref()));
+    }
+
+    fn choose_snapshots_before(&mut self, oldest: Zxid) {
+        let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
+        self.purge.pending_bytes += surplus as u64 * self.snapshots.newest_len;
+        self.purge.chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
     }
 
     /// Frees space when the disk is full. It purges the segments that were kept only for other servers, even though
@@ -167,6 +171,18 @@ impl LogCore {
     pub(super) fn purge_spare(&mut self) {
         self.purge.spare_bytes = 0;
         self.choose_segments(0);
+    }
+
+    /// See [`super::Command::PurgeToNewest`].
+    pub(super) fn purge_to_newest(&mut self) {
+        let Some(&newest) = self.snapshots.on_disk.last() else { return };
+        if self.options.snapshots_retained == 0 || self.is_rebuilding() || self.guard.needs_restore() {
+            return;
+        }
+        self.choose_snapshots_before(newest);
+        for _ in 0..covered_segments(&self.segments.in_use, newest) {
+            self.choose_oldest_segment();
+        }
     }
 
     /// Purges the segments that only the previous hold has kept, without waiting for the next snapshot.
@@ -238,13 +254,19 @@ impl LogCore {
             if lacking == 0 && (is_kept || is_held || is_spare) {
                 break;
             }
-            let (sequence, len) = self.segments.remove_oldest();
-            self.purge.chosen.push(segment_name(sequence));
-            self.purge.pending_bytes += len;
+            let len = self.choose_oldest_segment();
             surplus -= len;
             total -= len;
             lacking = lacking.saturating_sub(len);
         }
+    }
+
+    /// Returns the segment's length.
+    fn choose_oldest_segment(&mut self) -> u64 {
+        let (sequence, len) = self.segments.remove_oldest();
+        self.purge.chosen.push(segment_name(sequence));
+        self.purge.pending_bytes += len;
+        len
     }
 
     /// Whether a purge is in progress. The core then has work even without new commands.
@@ -253,20 +275,26 @@ impl LogCore {
         !(chosen.is_empty() && renamed.is_empty() && dying.is_empty())
     }
 
+    /// Marks the chosen files for removal. The purge removes them, or else the next opening of the directory does.
+    pub(super) fn rename_chosen(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        for name in std::mem::take(&mut self.purge.chosen) {
+            match disk.rename(&name, &format!("{name}{SUFFIX}")) {
+                Ok(()) => {}
+                // The disk is too full even for a rename. Remove the file at once, which frees space.
+                Err(DiskError::Full { .. }) => disk.remove(&name)?,
+                // An operator has already removed the file.
+                Err(DiskError::NotFound { .. }) => continue,
+                Err(error) => return Err(error),
+            }
+            self.purge.renamed.push(name);
+        }
+        Ok(())
+    }
+
     /// Runs the next purge step. Returns whether an operation was started.
     pub(super) fn do_purge(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if !self.purge.chosen.is_empty() {
-            for name in std::mem::take(&mut self.purge.chosen) {
-                match disk.rename(&name, &format!("{name}{SUFFIX}")) {
-                    Ok(()) => {}
-                    // The disk is too full even for a rename. Remove the file at once, which frees space.
-                    Err(DiskError::Full { .. }) => disk.remove(&name)?,
-                    // An operator has already removed the file.
-                    Err(DiskError::NotFound { .. }) => continue,
-                    Err(error) => return Err(error),
-                }
-                self.purge.renamed.push(name);
-            }
+        if !self.purge.chosen.is_empty() || !self.purge.renamed.is_empty() {
+            self.rename_chosen(disk)?;
             self.submit_names(disk, NameOperation::Sync, Background::PurgeNames)?;
             return Ok(true);
         }

@@ -25,6 +25,10 @@ impl LogCore {
     /// Truncates the log, reopens it and reports the result.
     pub(super) fn do_truncate(&mut self, disk: &mut dyn Disk, to: Zxid) -> Result<(), StorageError> {
         self.give_up_snapshot(disk)?;
+        if self.is_unloaded {
+            // The reload starts a new log core, which would not know the files that this one has chosen.
+            self.rename_chosen(disk)?;
+        }
         let known_end = (!self.is_unloaded && self.segments.current.is_some()).then_some(self.frames.durable);
         match plan(disk, to, known_end)? {
             Plan::Truncate(truncation) => {

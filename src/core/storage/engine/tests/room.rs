@@ -69,3 +69,37 @@ fn a_disk_does_not_count_as_full_while_a_purge_makes_room() {
     assert!(!rig.reports.iter().any(|report| matches!(report, Report::Space { full: true, .. })));
     assert_eq!(rig.durable(), rig.next - 1);
 }
+
+#[test]
+fn a_purge_to_the_newest_snapshot_keeps_the_log_after_it_and_respects_that_purging_is_off() {
+    for (snapshots_retained, left) in [(3, 1), (0, 3)] {
+        let mut rig = rig_with(Options { snapshots_retained, ..options() });
+        (0..3).for_each(|_| go_on(&mut rig));
+        let newest = Zxid(rig.next - 1);
+        for _ in 0..20 {
+            rig.append(1);
+            rig.settle();
+        }
+        let used = rig.disk.used();
+        rig.core.handle(Command::PurgeToNewest);
+        rig.settle();
+        assert_eq!((rig.core.snapshots().len(), rig.core.snapshots().last()), (left, Some(&newest)));
+        assert_eq!(rig.disk.used() < used * 2 / 3, left == 1, "{} of {used} bytes are left", rig.disk.used());
+        assert_eq!(rig.records(newest), (newest.0 + 1..rig.next).collect::<Vec<_>>());
+    }
+}
+
+#[test]
+fn a_purge_outlasts_a_reload() {
+    let mut rig = rig_with(options());
+    (0..3).for_each(|_| go_on(&mut rig));
+    for command in [Command::PurgeToNewest, Command::Unload, Command::Truncate { to: Zxid::MAX }] {
+        rig.core.handle(command);
+    }
+    // A server drops the core as soon as it has reported.
+    rig.core.step(&mut rig.disk);
+    assert!(std::iter::from_fn(|| rig.core.poll_report()).any(|report| matches!(report, Report::Truncated { .. })));
+    let files = rig.disk.list().expect("the simulated disk lists its files");
+    let snapshots: Vec<_> = files.iter().filter_map(|file| snapshot_zxid(&file.name)).collect();
+    assert_eq!(snapshots, [Zxid(rig.next - 1)]);
+}

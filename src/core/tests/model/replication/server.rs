@@ -270,7 +270,7 @@ impl Server {
                 events.extend([Event::Log(Report::Installed { zxid }), unlimited_space()]);
             }
             Command::Measure(after) => events.push_back(Event::Log(Report::Measured { after, bytes: None })),
-            Command::Keep(_) | Command::Hold(_) | Command::Unload => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::PurgeToNewest => {}
             Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
