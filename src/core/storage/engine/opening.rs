@@ -78,10 +78,12 @@ impl LogCore {
             activity: Activity::default(),
             reports: VecDeque::new(),
         };
-        // If the disk may be full, the first step finds that out. A report before it would claim that there is space.
-        if core.segments.has_next() || disk.free_bytes() >= core.options.segment_len_min() {
-            core.report_space();
+        let allocates_soon =
+            !core.segments.has_next() && core.segments.current.as_ref().is_none_or(|segment| segment.opened);
+        if allocates_soon && disk.free_bytes() < core.options.segment_len_min() {
+            core.space.await_allocation();
         }
+        core.report_space();
         Ok(core)
     }
 

@@ -23,6 +23,8 @@ pub(super) struct LogSpace {
     reported: Reported,
     /// Whether the caller must get a report about disk space even if nothing has changed.
     is_report_due: bool,
+    /// Whether the disk looks full, and no allocation has shown it yet. A report would wrongly say that there is space.
+    awaits_allocation: bool,
 }
 
 /// The contents of the last `Report::Space`.
@@ -41,6 +43,7 @@ impl LogSpace {
             copies_on_write: false,
             reported: Reported::default(),
             is_report_due: true,
+            awaits_allocation: false,
         }
     }
 
@@ -73,12 +76,19 @@ impl LogSpace {
         mem::take(&mut self.may_retry)
     }
 
+    /// Holds the reports back until an allocation has succeeded or failed.
+    pub(super) fn await_allocation(&mut self) {
+        self.awaits_allocation = true;
+    }
+
     pub(super) fn record_allocation(&mut self) {
         self.is_full = false;
+        self.awaits_allocation = false;
     }
 
     pub(super) fn record_failed_allocation(&mut self) {
         self.is_full = true;
+        self.awaits_allocation = false;
         self.may_retry = false;
         // Report the failure even if the previous allocation also failed. The log core's caller may have sent a tick to
         // request this retry, and would then be waiting for the result.
@@ -113,6 +123,9 @@ impl LogSpace {
     /// While the log core `may_get_space` by itself, it does not begin to report a full disk. Writes then wait instead of
     /// being refused.
     fn take_report(&mut self, available: u64, may_get_space: bool, options: &Options) -> Option<Report> {
+        if self.awaits_allocation {
+            return None;
+        }
         let is_full = self.is_full && (self.reported.is_full || !may_get_space);
         let admit_through = self.consumed + available;
         let reported = self.reported.admit_through;
