@@ -1133,7 +1133,7 @@ impl World {
                 Report::Measured { ref mut bytes, .. } => *bytes = bytes.map(|bytes| bytes >> (self.plan.seed % 4 * 4)),
                 // These only cause log messages.
                 Report::Room(_) => {}
-                Report::Purged { .. } | Report::Kept { .. } => continue,
+                Report::Purged { .. } | Report::PurgingToNewest { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
                     let is_unloaded = process.core_mut().is_unloaded();
                     let truncated = self.ledger.disk_states[server].truncate(through);

@@ -213,7 +213,7 @@ impl Reporter<'_> {
                 }
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
-                Report::Purged { .. } => continue,
+                Report::Purged { .. } | Report::PurgingToNewest { .. } => continue,
                 Report::Files(FileEvent::Lost { ref files }) => {
                     self.activity.counters.add(Counter::LostFiles, files.len() as u64);
                 }
@@ -279,6 +279,12 @@ fn log_report(report: &Report) {
         Report::Purged { files } => {
             tracing::info!(target: "storage", files = files.join(", "), "purged old snapshots or log segments");
         }
+        Report::PurgingToNewest { zxid } => tracing::warn!(
+            target: "storage",
+            kept_zxid = %zxid,
+            "too little disk space to rejoin the ensemble, purging all but the newest snapshot and the log after it; \
+             the current data stays complete. Free disk space or enlarge the volume"
+        ),
         Report::Files(event) => log_file_event(event),
         Report::Scrub(event) => log_scrub_event(event),
         Report::TruncateImpossible { to, error } => {

@@ -40,7 +40,7 @@ def overwrite(server, count, size, window=1, znodes=1):
 
 def check_never_full(*servers):
     for server in servers:
-        assert not re.search("disk is full:|no disk space|snapshot failed", server.log()), server.name
+        assert not re.findall(".*(?:disk is full:|disk space to rejoin|no disk space|snapshot failed).*", server.log()), server.name
 
 
 @pytest.mark.parametrize(
@@ -71,11 +71,14 @@ def test_log_on_its_own_volume(start_server, mount, snapshots, log):
     check_never_full(server)
 
 
-def test_members_share_a_volume(new_ensemble, mount):
-    disk = mount("tmpfs", 3 * 64)
+@pytest.mark.parametrize(
+    ("megabytes", "count", "znodes"), [pytest.param(64, 3000, 1, id="tiny"), pytest.param(12 * 23 + 64, 6000, 240, id="large", marks=full)]
+)
+def test_members_share_a_volume(new_ensemble, mount, megabytes, count, znodes):
+    disk = mount("tmpfs", 3 * megabytes)
     ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={number: f"{disk}/{number}" for number in (1, 2, 3)})
     ensemble.start()
-    overwrite(ensemble[ensemble.leader()], 3000, 100_000, 8)
+    overwrite(ensemble[ensemble.leader()], count, 100_000, 8, znodes)
     check_never_full(*ensemble.members.values())
 
 
@@ -123,12 +126,17 @@ def test_a_member_gives_up_its_older_snapshots_to_rejoin(new_ensemble, mount, mi
     for _ in range(10):
         overwrite(ensemble[1], 100, 100_000, 1, 50)
     ensemble.kill(1)
-    assert len(data_files(disk, "snapshot.")) >= 3
+    # The kill may have interrupted a snapshot or a purge. A start would get space from their files.
+    assert zoo_server("purge", ensemble[1].config_file, "-n", "3").returncode == 0
+    for leftover in [*Path(disk).rglob("*.tmp"), *Path(disk).rglob("*.purged")]:
+        leftover.unlink()
+    assert len(data_files(disk, "snapshot.")) == 3
     overwrite(leader, missed_writes, 100_000, 8, 50)
     fill(disk)
     ensemble[1].spawn()
     missed = ensemble.zxid(leader.identity)
     ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    assert re.search("WARN .*too little disk space to rejoin", ensemble[1].log())
     with Client(ensemble[1]) as own, Client(leader) as other:
         assert all(own.get(f"/value{number}").data == other.get(f"/value{number}").data for number in range(50))
 

@@ -34,6 +34,8 @@ const GROWTH_PER_BYTE: u64 = 2;
 /// However little room the volume has, the limit on log bytes is at least this, and at least the snapshot's size.
 /// Otherwise a nearly full disk would cause snapshots without rest.
 const TIGHT_LOG_BYTES_MIN: u64 = 1 << 20;
+/// About the length of the shortest segment. The log cannot use a smaller rest of the volume.
+const UNUSABLE_BYTES: u64 = 8 << 20;
 /// About what a znode takes in a snapshot, besides its path and its data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 80;
 /// A snapshot has at least a header, one block of records and a footer.
@@ -63,16 +65,20 @@ pub(super) fn estimated_len(view: &View) -> u64 {
 ///
 /// It is a share of what is free *now*. So snapshots come closer together as the volume fills, also if other servers or
 /// programs fill it. With three retained snapshots, the share is a half, and the log settles at three fifths of its room.
+///
+/// No purge frees space while snapshots are missing, so the share is then smaller. Otherwise the first intervals would
+/// leave too little for the last one, most of all on a volume that several members share.
 pub(super) fn log_bytes_within(room: &Room, snapshot_len: u64) -> u64 {
-    if room.snapshots_retained == 0 || room.snapshot_bytes < snapshot_len {
+    if room.snapshots_retained == 0 || room.snapshot_bytes() < snapshot_len {
         // An earlier snapshot would free nothing.
         return u64::MAX;
     }
     if room.awaits_snapshots {
         return 0;
     }
-    let spare = room.bytes.saturating_sub(room.snapshots_to_come * snapshot_len);
-    (spare / (room.snapshots_retained - 1).max(2)).max(snapshot_len).max(TIGHT_LOG_BYTES_MIN)
+    let spare = room.bytes.saturating_sub(room.snapshots_to_come() * snapshot_len + UNUSABLE_BYTES);
+    let parts = (room.snapshots_retained - 1).max(2) + room.snapshots_missing;
+    (spare / parts).max(snapshot_len).max(TIGHT_LOG_BYTES_MIN)
 }
 
 /// The number of transactions that are worth a snapshot of a tree with this [`weight`].
@@ -223,44 +229,67 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
     const ROOM: Room =
-        Room { bytes: 0, snapshot_bytes: 0, snapshots_to_come: 1, snapshots_retained: 3, awaits_snapshots: false };
+        Room { bytes: 0, elsewhere: None, snapshots_missing: 0, snapshots_retained: 3, awaits_snapshots: false };
 
     #[test]
     fn the_room_causes_only_snapshots_that_can_free_space() {
-        let room = Room { bytes: 100 * MIB, snapshot_bytes: 100 * MIB, ..ROOM };
+        let room = Room { bytes: 108 * MIB, ..ROOM };
         assert_eq!(log_bytes_within(&room, 10 * MIB), 45 * MIB);
+        assert_eq!(log_bytes_within(&Room { snapshots_missing: 3, ..room }, 10 * MIB), 12 * MIB, "no purge comes soon");
         assert_eq!(log_bytes_within(&room, 60 * MIB), 60 * MIB, "never without rest");
-        assert_eq!(log_bytes_within(&room, 101 * MIB), u64::MAX, "the snapshot does not fit");
+        assert_eq!(log_bytes_within(&room, 109 * MIB), u64::MAX, "the snapshot does not fit");
         assert_eq!(log_bytes_within(&Room { snapshots_retained: 0, ..room }, MIB), u64::MAX, "nothing is purged");
         assert_eq!(log_bytes_within(&Room { awaits_snapshots: true, ..room }, MIB), 0);
-        let apart = Room { snapshot_bytes: 1000 * MIB, snapshots_to_come: 0, ..room };
+        let apart = Room { elsewhere: Some(1000 * MIB), ..room };
         assert_eq!(log_bytes_within(&apart, 10 * MIB), 50 * MIB, "snapshots have their own volume");
     }
 
-    /// Each server only knows the free space, and none knows of the others.
+    /// The files of a server, in a model of its volume. The log grows by one MiB in each turn.
+    struct Files {
+        trigger: SnapshotTrigger,
+        /// The length of the log ever written, and its length at each retained snapshot.
+        end: u64,
+        snapshots: Vec<u64>,
+    }
+
+    impl Files {
+        /// The log has whole segments, and one more that is prepared.
+        fn len(&self, retained: u64, snapshot_len: u64) -> u64 {
+            let kept = self.snapshots.len() as u64;
+            let start = if kept < retained { 0 } else { self.snapshots[0] };
+            (self.end / UNUSABLE_BYTES + 2 - start / UNUSABLE_BYTES) * UNUSABLE_BYTES + kept * snapshot_len
+        }
+    }
+
+    /// Each server only knows the free space, and none knows of the others. The volume has the least size that "Sizing"
+    /// allows. At any moment, all servers may write a snapshot while one of them allocates a segment.
     #[test]
     fn servers_that_share_a_volume_never_fill_it() {
-        const VOLUME: u64 = 4096 * MIB;
-        for (servers, retained, snapshot_len) in [(1, 3, 400 * MIB), (3, 3, 100 * MIB), (5, 3, MIB), (3, 20, MIB)] {
-            // The bytes of log after each snapshot, and before the first one.
-            let mut logs = vec![(std::collections::VecDeque::from([0]), 0); servers];
-            let mut triggers: Vec<_> =
-                (0..servers as u64).map(|seed| SnapshotTrigger::new(None, 0, 2 * seed)).collect();
-            for turn in 0..30_000 * servers {
-                let used: u64 = logs.iter().map(|(log, kept)| log.iter().sum::<u64>() + kept * snapshot_len).sum();
-                let free = VOLUME.saturating_sub(used);
-                assert!(free > snapshot_len, "{servers} servers, {retained} snapshots, turn {turn}");
-                let ((log, kept), trigger) = (&mut logs[turn % servers], &mut triggers[turn % servers]);
-                let snapshots_to_come = retained - *kept + 1;
-                let room =
-                    Room { bytes: free, snapshot_bytes: free, snapshots_to_come, snapshots_retained: retained, ..ROOM };
-                *log.back_mut().expect("an interval") += MIB;
-                trigger.logged(0, MIB);
-                if trigger.is_due(0, log_bytes_within(&room, snapshot_len)) {
-                    trigger.reset();
-                    log.push_back(0);
-                    *kept = (*kept + 1).min(retained);
-                    log.drain(..log.len().saturating_sub(retained as usize));
+        let cases = [(1, 3, 400 * MIB), (3, 3, 100 * MIB), (3, 3, 5 * MIB), (3, 3, MIB / 8), (5, 3, MIB), (3, 20, MIB)];
+        for ((servers, retained, snapshot_len), seed) in cases.into_iter().flat_map(|it| (0..100).map(move |n| (it, n)))
+        {
+            let snapshots = if servers == 1 { 8 } else { 12 };
+            let volume =
+                servers * (snapshots * snapshot_len + 64 * MIB + (retained - 3) * (2 * snapshot_len + 8 * MIB));
+            let trigger = |server| SnapshotTrigger::new(None, 0, 1000 * seed + 2 * server);
+            let mut all: Vec<_> =
+                (0..servers).map(|server| Files { trigger: trigger(server), end: 0, snapshots: Vec::new() }).collect();
+            for turn in 0..3 * volume / MIB {
+                let free = volume.saturating_sub(all.iter().map(|files| files.len(retained, snapshot_len)).sum());
+                let needed = servers * snapshot_len + UNUSABLE_BYTES;
+                assert!(
+                    free >= needed,
+                    "{servers} servers, {retained} x {snapshot_len} bytes, seed {seed}, turn {turn}"
+                );
+                let files = &mut all[(turn % servers) as usize];
+                let snapshots_missing = retained - files.snapshots.len() as u64;
+                let room = Room { bytes: free, snapshots_missing, snapshots_retained: retained, ..ROOM };
+                files.end += MIB;
+                files.trigger.logged(0, MIB);
+                if files.trigger.is_due(0, log_bytes_within(&room, snapshot_len)) {
+                    files.trigger.reset();
+                    files.snapshots.push(files.end);
+                    files.snapshots.drain(..files.snapshots.len().saturating_sub(retained as usize));
                 }
             }
         }

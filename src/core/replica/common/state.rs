@@ -243,7 +243,7 @@ impl Common {
     /// Spaces the snapshots by the room on the volume. A long record may take half of what the next snapshot leaves.
     pub(crate) fn note_room(&mut self, room: Room) {
         self.snapshots.note_room(room);
-        let snapshot = room.snapshots_to_come.min(1) * estimated_len(self.pipeline.view());
+        let snapshot = room.snapshots_to_come().min(1) * estimated_len(self.pipeline.view());
         self.space.set_record_room(room.bytes.saturating_sub(snapshot) / 2);
         self.pipeline.set_disk_room(self.space.record_len_max());
     }

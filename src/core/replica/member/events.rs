@@ -44,7 +44,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 
 /// Handles a report from the log core.
 ///
-/// `Purged` and `Scrub` are only for the log. After `Failed` or `Closed`, the caller stops the replica.
+/// The reports of purges and of the scrub are only for the log. After `Failed` or `Closed`, the caller stops the replica.
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
@@ -65,7 +65,11 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
         Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded | Report::Room(_) => {}
         // These reports need no action from a member (see this function's doc comment).
-        Report::Purged { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
+        Report::Purged { .. }
+        | Report::PurgingToNewest { .. }
+        | Report::Scrub(_)
+        | Report::Failed(_)
+        | Report::Closed => {}
     }
     Ok(())
 }

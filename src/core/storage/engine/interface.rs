@@ -154,14 +154,28 @@ pub struct Hold {
 pub struct Room {
     /// The bytes that are free, that are being purged, or that hold log which no snapshot needs.
     pub bytes: u64,
-    /// The bytes that the next snapshot may take. They differ from `bytes` if snapshots have a volume of their own.
-    pub snapshot_bytes: u64,
-    /// How many more snapshots the volume of the log must take before the oldest one is purged.
-    pub snapshots_to_come: u64,
+    /// The free bytes on the volume of the snapshots, if they have one of their own.
+    pub elsewhere: Option<u64>,
+    /// How many snapshots are missing until the server has as many as it retains. Until then, nothing is purged.
+    pub snapshots_missing: u64,
     /// The number of snapshots that a purge keeps, or 0 if there is no purge.
     pub snapshots_retained: u64,
     /// Whether the log has no space for another segment, and newer snapshots would free an old one.
     pub awaits_snapshots: bool,
+}
+
+impl Room {
+    /// The bytes that the next snapshot may take.
+    #[must_use]
+    pub fn snapshot_bytes(&self) -> u64 {
+        self.elsewhere.unwrap_or(self.bytes)
+    }
+
+    /// How many more snapshots the volume of the log must take before the oldest one is purged.
+    #[must_use]
+    pub const fn snapshots_to_come(&self) -> u64 {
+        if self.elsewhere.is_some() { 0 } else { self.snapshots_missing + 1 }
+    }
 }
 
 /// A request to the log core.
@@ -310,6 +324,11 @@ pub enum Report {
     Purged {
         /// The names of the removed files.
         files: Vec<String>,
+    },
+    /// [`Command::PurgeToNewest`] has begun to purge snapshots that the server would otherwise retain.
+    PurgingToNewest {
+        /// The zxid of the snapshot that stays.
+        zxid: Zxid,
     },
     /// Another program has removed or changed files that recovery needs.
     Files(FileEvent),

@@ -179,6 +179,9 @@ impl LogCore {
         if self.options.snapshots_retained == 0 || self.is_rebuilding() || self.guard.needs_restore() {
             return;
         }
+        if self.snapshots.on_disk.len() > 1 {
+            self.reports.push_back(Report::PurgingToNewest { zxid: newest });
+        }
         self.choose_snapshots_before(newest);
         for _ in 0..covered_segments(&self.segments.in_use, newest) {
             self.choose_oldest_segment();

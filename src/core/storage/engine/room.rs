@@ -60,7 +60,7 @@ impl LogCore {
 
     /// Whether a server is about to begin a snapshot because of [`Room::awaits_snapshots`]. It has until the second tick.
     pub(super) fn expects_snapshot(&self) -> bool {
-        let fits = |room: Room| room.snapshots_retained > 0 && room.snapshot_bytes > self.snapshots.newest_len;
+        let fits = |room: Room| room.snapshots_retained > 0 && room.snapshot_bytes() > self.snapshots.newest_len;
         self.options.short_segments.is_some()
             && self.gauge.full_ticks < 2
             && self.gauge.reported.is_some_and(fits)
@@ -87,24 +87,21 @@ impl LogCore {
         if free == u64::MAX {
             return;
         }
-        let retained = self.options.snapshots_retained;
-        let to_come = retained.saturating_sub(self.snapshots.on_disk.len()) + 1;
-        let snapshots_to_come = if elsewhere.is_some() { 0 } else { to_come as u64 };
+        let (retained, free_soon) = (self.options.snapshots_retained, free + self.purge.bytes_to_free());
+        let mut room = Room {
+            bytes: coarse(free_soon + self.surplus_bytes()),
+            elsewhere: elsewhere.map(coarse),
+            snapshots_missing: retained.saturating_sub(self.snapshots.on_disk.len()) as u64,
+            snapshots_retained: retained as u64,
+            awaits_snapshots: false,
+        };
         // At least a snapshot's size of log lies between two snapshots.
-        let needed = (snapshots_to_come + 1) * self.snapshots.newest_len + 2 * self.options.segment_len_min();
+        let needed = (room.snapshots_to_come() + 1) * self.snapshots.newest_len + 2 * self.options.segment_len_min();
         self.gauge.is_short = free < needed;
-        let free_soon = free + self.purge.bytes_to_free();
-        let bytes = coarse(free_soon + self.surplus_bytes());
         if free_soon < needed {
             self.make_room(needed - free_soon);
         }
-        let room = Room {
-            bytes,
-            snapshot_bytes: elsewhere.map_or(bytes, coarse),
-            snapshots_to_come,
-            snapshots_retained: retained as u64,
-            awaits_snapshots: self.space.is_full() && self.segments.in_use.len() > 1,
-        };
+        room.awaits_snapshots = self.space.is_full() && self.segments.in_use.len() > 1;
         if self.gauge.reported.replace(room) != Some(room) {
             self.reports.push_back(Report::Room(room));
         }

@@ -84,6 +84,10 @@ fn a_purge_to_the_newest_snapshot_keeps_the_log_after_it_and_respects_that_purgi
         rig.core.handle(Command::PurgeToNewest);
         rig.settle();
         assert_eq!((rig.core.snapshots().len(), rig.core.snapshots().last()), (left, Some(&newest)));
+        rig.core.handle(Command::PurgeToNewest);
+        rig.settle();
+        let reported = rig.reports.iter().filter(|report| **report == Report::PurgingToNewest { zxid: newest }).count();
+        assert_eq!(reported, usize::from(left == 1), "only a purge that takes snapshots is reported");
         assert_eq!(rig.disk.used() < used * 2 / 3, left == 1, "{} of {used} bytes are left", rig.disk.used());
         assert_eq!(rig.records(newest), (newest.0 + 1..rig.next).collect::<Vec<_>>());
     }
