@@ -169,7 +169,7 @@ impl Warning {
             Self::CredentialsRejected => (
                 "credentials_rejected",
                 "peers would reject this server's credentials on a new connection",
-                "Restart no member, because the next election may fail. `zoo-server run ZOO_CFG --check` gives the reason.",
+                "Fix that before you restart a member, because elections may fail. `zoo-server run ZOO_CFG --check` gives the reason.",
             ),
             Self::ReloadRefused => (
                 "reload_refused",

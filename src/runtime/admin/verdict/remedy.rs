@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use zoo_core::ids::ServerId;
+use zoo_core::replica::message::ServingState;
 use zoo_core::wire::trust::Trust;
 
 use super::Ensemble;
@@ -14,18 +15,22 @@ use crate::admin::diagnosis::{START_OR_INITIALIZE, Wait};
 use crate::admin::health::{Health, State, Warning};
 
 const JOIN_QUORUM: &str = "The other members have a leader, so leave them as they are. If this member does not join them, \
-    read its log and the leader's. Check the network between their election and quorum ports, and compare their member \
-    lists and their settings for TLS and SASL.";
+    read its log and the leader's. Check the network between their election and quorum ports, and compare their files \
+    myid, their member lists and their settings for TLS and SASL.";
 
-const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it is. If they elect no leader, read their logs. \
-    Check the network between their election and quorum ports, and compare their member lists and their settings for TLS \
-    and SASL.";
+const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it is. If they do not begin to serve, read their \
+    logs. Check the network between their election and quorum ports, and compare their files myid, their member lists and \
+    their settings for TLS and SASL.";
 
 const ASK_OTHERS: &str = "Change nothing before you know the state of the other members, because they may have a leader. If \
     they do not answer here, ask them from another machine. If they are lost for good, see \"Two of three servers are gone\" \
     in the guide.";
 
-const START_SERVER: &str = "If the server is down, start it. If it runs, check its address and the network to it.";
+const START_SERVER: &str =
+    "If the server is down, start it. If it runs, check its address and the network to it, and whether it is frozen.";
+
+const STOP_STANDALONE: &str = "This server is standalone, so the writes of its clients do not reach the ensemble. If it should \
+    be a member, stop it now, and check the server.N lines of its zoo.cfg.";
 
 const NAME_OTHERS: &str = "If the server is down, start it. If it is a member of an ensemble, the others may still serve: \
     name all members with --server.";
@@ -37,6 +42,10 @@ impl Ensemble<'_> {
             return Some(if self.servers.len() == 1 && !self.is_alone { NAME_OTHERS } else { START_SERVER });
         }
         let health = server.health()?;
+        let is_member = |other: &Server| other.role().is_some_and(|role| role != ServingState::Standalone);
+        if health.role == Some(ServingState::Standalone) && self.servers.iter().any(is_member) {
+            return Some(STOP_STANDALONE);
+        }
         let Some(own) = health.explanation().filter(|_| health.state != State::Diverged) else {
             return health.remedy();
         };

@@ -249,3 +249,12 @@ fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
     with_silent_address.push(Server { finding: Unreachable, ..Server::default() });
     assert!(matches!(CanStop::of(&with_silent_address, &membership(3), ServerId(2)), CanStop::Unknown(_)));
 }
+
+#[test]
+fn a_standalone_server_beside_members_is_told_to_stop() {
+    let standalone = reported(Health { voters: None, ..with(ServingState::Standalone, State::Serving) });
+    let findings = [standalone, serving(ServingState::Following), serving(ServingState::Leading)];
+    let remedies = Verdict::of(&servers(&findings), None).remedies;
+    assert!(matches!(&remedies[..], [Some(own), None, None] if own.contains("stop it now")), "{remedies:?}");
+    assert_eq!(Verdict::of(&servers(&findings[..1]), None).remedies, [None]);
+}
