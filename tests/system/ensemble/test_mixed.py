@@ -1,6 +1,7 @@
 """Ensembles that mix Debian's Apache ZooKeeper and our server. test_reconfig.py and test_names.py have more of them."""
 
 import os
+import re
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -8,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.ensemble.scenario import MIXED, SESSIONS_SURVIVE, back, scenario
+from tests.system.lib.bench import writes, writing
 from tests.system.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
 from tests.system.lib.compare import connect, ttl_owner
 from tests.system.lib.disks import frozen_file_system
@@ -28,6 +30,7 @@ from tests.system.lib.frames import (
     string,
 )
 from tests.system.lib.logs import ELECTION, check_no_alarm, events, wait_event
+from tests.system.lib.wait import wait_for
 from tests.system.takeover.folders import records, zxid_of
 
 COMMIT_LOG = 2000  # of Apache's leader; more than the load writes while one server starts
@@ -275,6 +278,23 @@ def test_sync(ensemble, load):
     ensemble.wipe(1)
     catch_up(ensemble, load, 1, "SNAP")
     truncate(ensemble, load)
+
+
+@pytest.mark.full
+def test_a_restart_after_a_fuzzy_snapshot_raises_no_alarm(new_ensemble):
+    """Under load, Apache's snapshot has effects of later writes. So the digests of those writes differ in a replay."""
+    ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED)
+    assert ensemble.start([2, 3]) == 3
+    with writing([ensemble[2]], "--connections", 4, "--outstanding", 4, "--keys", 2000, "--data", 10_000):
+        wait_for("the tree is built", lambda: writes(ensemble[2]) > 4000, every=0.1)
+        ensemble[1].spawn()
+        wait_for("the member serves", ensemble[1].mode)
+    ensemble.wait_settled()
+    installed, serving = re.findall(r"(?:installed snapshot from|synchronized with the) leader .*?zxid=(\w+)", ensemble[1].log())[-2:]
+    wait_for("an exact snapshot", lambda: installed == serving or "snapshot written" in ensemble[1].log())
+    ensemble.kill(1)
+    ensemble.start([1])
+    assert "digest differs" not in ensemble[1].log()
 
 
 def truncate(ensemble, load):
