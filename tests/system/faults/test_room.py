@@ -116,6 +116,22 @@ def test_a_member_that_has_received_more_than_its_volume_takes_rejoins(new_ensem
         assert own.get("/value0").data == other.get("/value0").data
 
 
+def test_the_writes_after_a_snapshot_do_not_fill_the_volume_for_good(new_ensemble, mount):
+    """A stall in the middle of a synchronization lets them pile up, and the member takes no snapshot until it serves."""
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders={1: mount("tmpfs", 8 * 5 + 64)})
+    leader = ensemble[ensemble.start([2, 3])]
+    overwrite(leader, 1000, 100_000, 8, 50)
+    ensemble[1].spawn()
+    wait_for("the snapshot arrives", lambda: "installing snapshot" in ensemble[1].log(), every=0)
+    ensemble.pause(1)
+    overwrite(leader, 1200, 100_000, 8, 50)
+    ensemble.resume(1)
+    missed = ensemble.zxid(leader.identity)
+    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    overwrite(ensemble[1], 1000, 100_000, 1, 50)
+    assert "no disk space for the leader's snapshot" not in ensemble[1].log()
+
+
 @pytest.mark.parametrize("missed_writes", [300, 1000], ids=["DIFF", "SNAP"])
 def test_a_member_gives_up_its_older_snapshots_to_rejoin(new_ensemble, mount, missed_writes):
     """A burst can fill a follower's volume with its own files. Here the ballast takes what they leave, and stays."""

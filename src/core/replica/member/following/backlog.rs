@@ -96,12 +96,14 @@ impl Backlog {
         }
     }
 
-    /// Whether the waiting batches could fill the volume. A member without a leader takes no snapshot, so no purge would
+    /// Whether the waiting records could fill the volume. A member without a leader takes no snapshot, so no purge would
     /// make room for them, and it would wait for its log for ever.
     pub(super) fn exceeds_volume(&self, common: &Common) -> bool {
+        if common.space().is_disk_full() {
+            return !self.queued.is_empty() || self.open_records > 0 && !common.space().fits(self.open.cost());
+        }
         let until_snapshot = common.snapshots().room_bytes(common.pipeline().view());
-        let room = if common.space().is_disk_full() { 0 } else { common.space().record_room().min(until_snapshot) };
-        self.queued_bytes() > room.max(BATCH_COST_MAX)
+        self.queued_bytes() > common.space().record_room().min(until_snapshot).max(BATCH_COST_MAX)
     }
 
     /// The number of batches that wait for log space.

@@ -182,6 +182,9 @@ impl Following {
     /// office that has no quorum (L4). And it stops if its own disk hangs, or if a quorum suspects the leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
+        if self.needs_snapshot_for_space(cx.common) {
+            return Err(self.request_snapshot(cx, "the missed writes have filled the volume"));
+        }
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
         }
@@ -561,6 +564,14 @@ impl Following {
         bytes > BATCH_COST_MAX
             && !common.space().is_disk_full()
             && bytes > common.snapshots().room_bytes(common.pipeline().view())
+    }
+
+    /// Whether the synchronization waits for log space that only a snapshot can free, and the volume has room for one.
+    fn needs_snapshot_for_space(&self, common: &Common) -> bool {
+        !self.is_serving()
+            && common.space().is_disk_full()
+            && self.backlog.queued_len() > 0
+            && common.snapshots().room_bytes(common.pipeline().view()) == 0
     }
 
     /// An Apache observer master answers from its own data, which may lag behind this observer's. That proves nothing.
