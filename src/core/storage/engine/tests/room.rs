@@ -84,6 +84,8 @@ fn a_log_without_snapshots_leaves_room_for_one() {
         }
         let has_room = CAPACITY - rig.disk.used() >= rig.core.snapshots.newest_len + options.segment_len_min();
         assert_eq!(has_room, snapshots_retained > 0, "{} bytes are used", rig.disk.used());
+        rig.core.handle(Command::Tick);
+        rig.settle();
         assert!(room(&rig).awaits_snapshots);
     }
 }
