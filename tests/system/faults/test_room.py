@@ -13,7 +13,7 @@ from tests.system.faults.helpers import MIB
 from tests.system.lib.bench import bench, writes, writing
 from tests.system.lib.client import OK, SYSTEM_ERROR, Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import data_files
+from tests.system.lib.damage import data_files, used_segments
 from tests.system.lib.disks import fill
 from tests.system.lib.ensemble import SAMPLE_CONFIG
 from tests.system.lib.frames import Op, set_data_body
@@ -130,6 +130,24 @@ def test_the_writes_after_a_snapshot_do_not_fill_the_volume_for_good(new_ensembl
     ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
     overwrite(ensemble[1], 1000, 100_000, 1, 50)
     assert "no disk space for the leader's snapshot" not in ensemble[1].log()
+
+
+@pytest.mark.parametrize("znodes", [1, 200], ids=["grown since", "grown before"])
+def test_a_member_takes_the_log_if_the_leaders_snapshot_does_not_fit(new_ensemble, mount, znodes):
+    """The quorum needs it. Its volume has room for the missed writes, but not for a snapshot of 20 MB."""
+    disk = mount("tmpfs", 3000)
+    ensemble = new_ensemble(config=SAMPLE_CONFIG | {"preAllocSize": 16384}, folders={1: disk})
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    overwrite(ensemble[1], 560, 100_000, 8, znodes)
+    wait_for("the next segment", lambda: len(data_files(disk, "log.")) > len(used_segments(disk)))
+    ensemble.kill(1)
+    overwrite(leader, 260, 100_000, 8, 200)
+    with open(Path(disk, "ballast"), "wb") as ballast:
+        os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - 15 * MIB)
+    ensemble.kill(2)
+    ensemble.start([1])
+    overwrite(leader, 100, 100)
 
 
 @pytest.mark.parametrize("missed_writes", [300, 1000], ids=["DIFF", "SNAP"])

@@ -81,6 +81,15 @@ pub(super) fn log_bytes_within(room: &Room, snapshot_len: u64) -> u64 {
     (spare / parts).max(snapshot_len).max(TIGHT_LOG_BYTES_MIN)
 }
 
+/// Whether a snapshot of `snapshot_len` bytes fits now, but may no longer fit once the log has taken `pending` bytes.
+///
+/// The log allocates up to three segments beyond its records. They grow with the free space, and so with the snapshot.
+pub(super) fn crowds_out_snapshot(room: &Room, snapshot_len: u64, pending: u64) -> bool {
+    let beside_log = room.snapshots_to_come().min(1) * (snapshot_len + snapshot_len / 4);
+    let can_purge = room.snapshots_retained > 0 && room.snapshot_bytes() >= snapshot_len;
+    can_purge && room.bytes < pending + beside_log + 3 * UNUSABLE_BYTES
+}
+
 /// The number of transactions that are worth a snapshot of a tree with this [`weight`].
 fn txns_for(weight: u64) -> u64 {
     (TXNS_PER_ZNODE * weight).min(QUICK_REPLAY_TXNS).max(weight / ZNODES_PER_TXN)
@@ -141,6 +150,11 @@ impl SnapshotTrigger {
             configured => configured.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
         };
         self.is_fired || self.txns > self.threshold(txns_max) || self.bytes > self.threshold(bytes_max.min(room_bytes))
+    }
+
+    /// Whether the log since the last snapshot, with `pending` more bytes, may be a segment longer than `snapshot_len`.
+    pub(super) const fn outweighs(&self, snapshot_len: u64, pending: u64) -> bool {
+        self.is_fired || self.bytes + pending > snapshot_len + UNUSABLE_BYTES
     }
 
     /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
@@ -242,6 +256,16 @@ mod tests {
         assert_eq!(log_bytes_within(&Room { awaits_snapshots: true, ..room }, MIB), 0);
         let apart = Room { elsewhere: Some(1000 * MIB), ..room };
         assert_eq!(log_bytes_within(&apart, 10 * MIB), 50 * MIB, "snapshots have their own volume");
+    }
+
+    #[test]
+    fn the_log_crowds_out_only_a_snapshot_that_fits() {
+        let room = Room { bytes: 100 * MIB, ..ROOM };
+        assert!(!crowds_out_snapshot(&room, 20 * MIB, 51 * MIB));
+        assert!(crowds_out_snapshot(&room, 20 * MIB, 52 * MIB));
+        assert!(!crowds_out_snapshot(&room, 101 * MIB, 52 * MIB), "the log is the only way");
+        assert!(!crowds_out_snapshot(&Room { snapshots_retained: 0, ..room }, 20 * MIB, 52 * MIB), "purging is off");
+        assert!(!crowds_out_snapshot(&Room { elsewhere: Some(20 * MIB), ..room }, 20 * MIB, 52 * MIB));
     }
 
     /// The files of a server, in a model of its volume. The log grows by one MiB in each turn.

@@ -3,7 +3,9 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::{SnapshotTrigger, estimated_len, growth_max, log_bytes_within, weight};
+use super::snapshot_trigger::{
+    SnapshotTrigger, crowds_out_snapshot, estimated_len, growth_max, log_bytes_within, weight,
+};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
 use crate::storage::engine::Room;
@@ -28,6 +30,8 @@ pub(crate) struct Snapshots {
     free_bytes: u64,
     /// `None` until the log has reported it.
     room: Option<Room>,
+    /// Whether the leader's snapshot did not fit, and none was saved since. Its tree may be much larger than this one.
+    has_failed_install: bool,
 }
 
 impl Snapshots {
@@ -41,6 +45,7 @@ impl Snapshots {
             tree_bytes: 1,
             free_bytes: u64::MAX,
             room: None,
+            has_failed_install: false,
         }
     }
 
@@ -81,6 +86,14 @@ impl Snapshots {
         self.room.as_ref().map_or(u64::MAX, |room| log_bytes_within(room, estimated_len(view)))
     }
 
+    /// Whether a learner that synchronizes should take the leader's snapshot now, instead of logging `pending` more bytes.
+    /// Later, the volume may have no room for it, and nothing else would free the log.
+    pub(crate) fn is_last_chance(&self, view: &View, pending: u64) -> bool {
+        let len = estimated_len(view);
+        let is_crowded = self.room.as_ref().is_some_and(|room| crowds_out_snapshot(room, len, pending));
+        is_crowded && self.trigger.outweighs(len, pending) && !self.has_failed_install
+    }
+
     pub(super) const fn note_room(&mut self, room: Room) {
         self.room = Some(room);
     }
@@ -109,13 +122,20 @@ impl Snapshots {
     }
 
     /// Records that the leader's snapshot has replaced all others.
-    pub(crate) const fn note_installed(&mut self, zxid: Zxid) {
-        self.newest = zxid;
+    pub(crate) fn note_installed(&mut self, zxid: Zxid) {
+        (self.newest, self.has_failed_install) = (zxid, false);
+        self.trigger.reset();
+        // The log measures the room anew.
+        self.room = None;
+    }
+
+    pub(crate) const fn note_failed_install(&mut self) {
+        self.has_failed_install = true;
     }
 
     /// Records the zxid of the last snapshot, and its size in bytes.
     pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
-        self.newest = zxid;
+        (self.newest, self.has_failed_install) = (zxid, false);
         self.trigger.written(len);
     }
 

@@ -195,6 +195,7 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
         cx.abstain();
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }
+    cx.common.snapshots_mut().note_failed_install();
     make_room_to_rejoin(cx);
     rebuild::drop_tree(cx);
 }

@@ -5,16 +5,12 @@
 //!
 //! Clients can write faster than a paced purge deletes. So while room is short, a purge does not pause. And the log then
 //! waits for a running purge or snapshot, instead of taking the space of the snapshot that would free it.
-//!
-//! A member that catches up takes no snapshot. Its log leaves room for one nonetheless, and the disk counts as full a
-//! little sooner. The leader's snapshot then still fits, and frees all that log.
 
 use std::mem;
 
 use super::LogCore;
 use super::interface::{Report, Room};
 use crate::storage::disk::Disk;
-use crate::storage::retention::covered_segments;
 
 /// Decides when to measure the room, and when to report it.
 pub(super) struct RoomGauge {
@@ -43,16 +39,6 @@ impl RoomGauge {
     pub(super) const fn request(&mut self) {
         self.is_due = true;
     }
-}
-
-/// What the free space can take.
-#[derive(PartialEq, Eq)]
-enum Fits {
-    Nothing,
-    /// The rest of the running snapshot, or else the next one.
-    Snapshot,
-    /// Also the next segment, with the shortest segment's length to spare.
-    SnapshotAndSegment,
 }
 
 /// Keeps the five highest bits, so that a small change causes no report.
@@ -84,32 +70,12 @@ impl LogCore {
 
     /// Whether the next segment must wait, because it would take the space of a snapshot.
     pub(super) fn waits_for_room(&self, disk: &mut dyn Disk) -> bool {
-        self.is_making_room() && self.what_fits(disk) != Fits::SnapshotAndSegment
-    }
-
-    /// Whether the next segment would take the space of a snapshot that has not begun, and that would free more log than
-    /// it takes. Records that are queued beyond the granted space still get their segment: all commands wait for them.
-    pub(super) fn keeps_room_for_snapshot(&self, disk: &mut dyn Disk) -> bool {
-        let in_use = &self.segments.in_use;
-        let covered = self.snapshots.on_disk.last().map_or(0, |&newest| covered_segments(in_use, newest));
-        let whole_since = in_use.get(covered + 1..in_use.len().saturating_sub(1)).unwrap_or_default();
-        self.options.short_segments.is_some()
-            && self.options.snapshots_retained > 0
-            && self.segments.len_of(whole_since) > self.snapshots.newest_len
-            && !self.needs_next_segment()
-            && self.what_fits(disk) == Fits::Snapshot
-    }
-
-    fn what_fits(&self, disk: &mut dyn Disk) -> Fits {
+        if !self.is_making_room() {
+            return false;
+        }
         let snapshot = if disk.free_bytes_for_snapshots().is_some() { 0 } else { self.snapshots.bytes_to_write() };
         let free = disk.free_bytes();
-        match free.checked_sub(snapshot) {
-            None => Fits::Nothing,
-            Some(rest) if rest < self.options.segment_len_within(free) + self.options.segment_len_min() => {
-                Fits::Snapshot
-            }
-            Some(_) => Fits::SnapshotAndSegment,
-        }
+        free < snapshot + self.options.segment_len_within(free) + self.options.segment_len_min()
     }
 
     /// Measures the room if that is due. Makes room if it is short, and reports a change.

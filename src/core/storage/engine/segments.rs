@@ -239,9 +239,6 @@ impl LogCore {
     /// Creates the next segment file with a length that suits the free space. Returns the file and its length.
     fn create_next(&self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
         let name = segment_name(sequence);
-        if self.keeps_room_for_snapshot(disk) {
-            return Err(DiskError::Full { file: name });
-        }
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
         let mut len = self.options.segment_len_within(disk.free_bytes());
         if needed > len {
@@ -267,14 +264,10 @@ impl LogCore {
     /// happen, because disk space is reserved before a record is admitted. Only an unusually long record can need more
     /// space than was reserved.
     pub(super) fn waits_for_segment(&self) -> bool {
+        let rest = self.rest_of_segment();
+        let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;
         let is_stuck = self.space.is_full() && !self.is_appending() && matches!(self.segments.next, Next::Absent);
-        is_stuck && self.needs_next_segment()
-    }
-
-    /// Whether the next batch has a record that does not fit into the rest of the current segment.
-    pub(super) fn needs_next_segment(&self) -> bool {
-        let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= self.rest_of_segment();
-        self.frames.queue.front().is_some_and(|front| !fits(front))
+        is_stuck && self.frames.queue.front().is_some_and(|front| !fits(front))
     }
 
     /// Whether the next segment is too short for the waiting batch. This only happens with an unusually long record.

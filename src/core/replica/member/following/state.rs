@@ -182,9 +182,6 @@ impl Following {
     /// office that has no quorum (L4). And it stops if its own disk hangs, or if a quorum suspects the leader.
     pub(crate) fn step_down_if_due(&mut self, cx: &mut Context<'_>) -> Step {
         let is_disk_full = cx.full_disk.is_step_down_due(cx.now(), self.since, cx.options);
-        if self.needs_snapshot_for_space(cx.common) {
-            return Err(self.request_snapshot(cx, "the missed writes have filled the volume"));
-        }
         if is_disk_full && self.zab.phase() == LearnerPhase::SavingHistory {
             return Err(StepDown::because("no disk space for the leader's history"));
         }
@@ -555,23 +552,18 @@ impl Following {
     /// Whether the volume may fill up before this member can take its next snapshot. It takes none while it synchronizes,
     /// or while its tree is ahead of its log. The leader's snapshot then needs less space, and frees all the old log.
     fn outgrows_volume(&self, common: &Common) -> bool {
+        let view = common.pipeline().view();
         let bytes = match self.phase {
+            // The records after a snapshot, or those of many interrupted attempts, could fill the volume for good.
+            Phase::Synchronizing { .. } if common.snapshots().is_last_chance(view, self.backlog.queued_bytes()) => {
+                return true;
+            }
             Phase::Synchronizing { by: "SNAP" } => 0,
             Phase::Synchronizing { .. } => self.received_bytes,
-            Phase::Serving { .. } if common.pipeline().view().zxid() > common.log_end() => self.backlog.queued_bytes(),
+            Phase::Serving { .. } if view.zxid() > common.log_end() => self.backlog.queued_bytes(),
             Phase::Serving { .. } => 0,
         };
-        bytes > BATCH_COST_MAX
-            && !common.space().is_disk_full()
-            && bytes > common.snapshots().room_bytes(common.pipeline().view())
-    }
-
-    /// Whether the synchronization waits for log space that only a snapshot can free, and the volume has room for one.
-    fn needs_snapshot_for_space(&self, common: &Common) -> bool {
-        !self.is_serving()
-            && common.space().is_disk_full()
-            && self.backlog.queued_len() > 0
-            && common.snapshots().room_bytes(common.pipeline().view()) == 0
+        bytes > BATCH_COST_MAX && !common.space().is_disk_full() && bytes > common.snapshots().room_bytes(view)
     }
 
     /// An Apache observer master answers from its own data, which may lag behind this observer's. That proves nothing.

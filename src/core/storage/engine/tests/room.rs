@@ -71,26 +71,6 @@ fn a_disk_does_not_count_as_full_while_a_purge_makes_room() {
 }
 
 #[test]
-fn a_log_without_snapshots_leaves_room_for_one() {
-    for snapshots_retained in [3, 0] {
-        let options = Options { snapshots_retained, ..options() }.with_short_segments(1000, 0);
-        let mut rig = rig_with(options.clone());
-        go_on(&mut rig);
-        let is_full = |report: &Report| matches!(report, Report::Space { full: true, .. });
-        while !rig.reports.iter().any(is_full) {
-            rig.append(1);
-            rig.core.handle(Command::Tick);
-            rig.settle();
-        }
-        let has_room = CAPACITY - rig.disk.used() >= rig.core.snapshots.newest_len + options.segment_len_min();
-        assert_eq!(has_room, snapshots_retained > 0, "{} bytes are used", rig.disk.used());
-        rig.core.handle(Command::Tick);
-        rig.settle();
-        assert!(room(&rig).awaits_snapshots);
-    }
-}
-
-#[test]
 fn a_purge_to_the_newest_snapshot_keeps_the_log_after_it_and_respects_that_purging_is_off() {
     for (snapshots_retained, left) in [(3, 1), (0, 3)] {
         let mut rig = rig_with(Options { snapshots_retained, ..options() });
