@@ -14,7 +14,8 @@ pytestmark = pytest.mark.ext4
 
 
 def writes_resume(promises, client):
-    wait_for("writes are accepted again when space is freed", lambda: promises.write(client, 100) == OK)
+    """A shorter write than the refused one could still fit into the old space."""
+    wait_for("writes are accepted again when space is freed", lambda: promises.write(client) == OK)
 
 
 def test_disk_full_while_writing(start_server, mount):
@@ -58,7 +59,9 @@ def test_disk_full_while_writing(start_server, mount):
 @pytest.mark.btrfs
 @pytest.mark.fallback
 def test_disk_full_on_btrfs(start_server, mount):
-    """Full btrfs: writes are rejected, reads continue, writes resume, and no acknowledged write is lost after kill -9."""
+    """Full btrfs: writes are rejected, reads continue, writes resume, and no acknowledged write is lost after kill -9.
+
+    Just after it has filled up, btrfs may refuse even a write to reserved blocks. A new session then needs another try."""
     promises = Promises()
     disk = mount("btrfs", 256)
     server = start_server(SMALL_SEGMENTS | {"dataDir": f"{disk}/data"})
@@ -70,11 +73,12 @@ def test_disk_full_on_btrfs(start_server, mount):
         promises.write_until_refused(writer)
         promises.write_until_refused(writer, 10)
         assert writer.ask(Op.PING).err == OK
-        promises.check(server)
+        promises.check_with(writer)
+        wait_for("a new session", lambda: session_or_none(server)).end()
         server.kill()
         server.start()
-        promises.check(server)
-        writer = Client(server)
+        writer = wait_for("a new session", lambda: session_or_none(server))
+        promises.check_with(writer)
         promises.write_until_refused(writer)
         give_room(disk)
         writes_resume(promises, writer)

@@ -128,5 +128,8 @@ class Promises:
     def check(self, server):
         """Checks that every acknowledged write exists, and no rejected one."""
         with Client(server) as client:
-            wrong = [path for path, value in self.values.items() if client.get(path).data != value]
+            self.check_with(client)
+
+    def check_with(self, client):
+        wrong = [path for path, value in self.values.items() if client.get(path).data != value]
         assert not wrong, "these differ from what the server has answered"
