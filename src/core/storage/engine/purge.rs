@@ -297,6 +297,7 @@ impl LogCore {
     /// Runs the next purge step. Returns whether an operation was started.
     pub(super) fn do_purge(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
         if !self.purge.chosen.is_empty() || !self.purge.renamed.is_empty() {
+            self.stop_scrubbing_purged_file(disk);
             self.rename_chosen(disk)?;
             self.submit_names(disk, NameOperation::Sync, Background::PurgeNames)?;
             return Ok(true);

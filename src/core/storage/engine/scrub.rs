@@ -114,6 +114,11 @@ impl Scrub {
         }
     }
 
+    #[cfg(test)]
+    pub(super) fn open_file(&self) -> Option<String> {
+        self.reading.as_ref().map(|reading| reading.kind.name())
+    }
+
     pub(super) fn complete_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
         let (reading, block) = self.reading.as_mut().zip(block).expect("the scrub has submitted a read");
         match (result, &mut reading.verifier) {
@@ -215,6 +220,14 @@ impl LogCore {
             self.repair_file(disk, reading.kind, damage)?;
         }
         Ok(true)
+    }
+
+    /// Stops reading a file that a purge has chosen. Its space would stay in use until the scrub's next turn, which can
+    /// come after the next snapshot. No read may be in flight.
+    pub(super) fn stop_scrubbing_purged_file(&mut self, disk: &mut dyn Disk) {
+        if self.scrub.reading.as_ref().is_some_and(|reading| !self.has_file(reading.kind)) {
+            self.scrub.close_file(disk);
+        }
     }
 
     /// Whether the file is still a part of the data, and is not about to be replaced.

@@ -190,3 +190,30 @@ fn a_pass_keeps_to_its_rate_and_survives_purges_and_truncations() {
     }
     assert!(total > 50, "{total} reads");
 }
+
+#[test]
+fn a_purge_closes_the_file_that_the_scrub_reads() {
+    let mut rig = Rig::new(Options { scrub_interval: Some(24 * HOUR), ..options() });
+    let mut read = None;
+    for round in 0..4 {
+        rig.append(1);
+        rig.core.handle(Command::Snapshot(Box::new(Numbers { zxid: Zxid(rig.next - 1), given: 0 })));
+        // Only the first round has a tick, so the scrub stops after one slice.
+        for millis in 1000 * round..1000 * (round + 1) {
+            rig.core.set_time(Instant(0) + Duration::from_millis(10 * millis));
+            if millis < 500 && rig.core.scrub.open_file().is_none() {
+                rig.core.handle(Command::Tick);
+                rig.core.set_time(Instant(0) + Duration::from_micros(10_000 * millis + 1));
+                rig.core.handle(Command::Tick);
+            }
+            let mut done = Vec::new();
+            rig.core.step(&mut rig.disk);
+            rig.disk.wait(true, &mut done).expect("no fault");
+            done.into_iter().for_each(|completion| rig.core.complete(completion));
+        }
+        read = read.or(rig.core.scrub.open_file());
+    }
+    let read = read.expect("the scrub has begun to read the first snapshot");
+    assert!(!rig.disk.files().contains_key(&read), "{read} is purged");
+    assert_eq!(rig.core.scrub.open_file(), None);
+}
