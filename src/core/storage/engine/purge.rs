@@ -39,6 +39,8 @@ const PAUSE: Duration = Duration::from_millis(40);
 /// A shorter pause, which lets the purge catch up with heavy writes. It replaces `PAUSE` when more than half of
 /// `PIECE_LEN` has been written since the last step, so that the purge gains on the writes.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(10);
+/// A purge that lags by more than this does not pause at all. Even short pauses limit it to 800 MiB per second.
+const LAG_MAX: u64 = 64 * MIB;
 
 const SUFFIX: &str = ".purged";
 
@@ -119,6 +121,9 @@ impl Purge {
 
     /// The time left in the current pause between two purge steps.
     pub(super) fn remaining_pause(&self, now: Instant) -> Duration {
+        if self.written > LAG_MAX {
+            return Duration::ZERO;
+        }
         let mebibytes = self.freed.min(PIECE_LEN).div_ceil(MIB).max(1) as u32;
         let pause = if self.written > PIECE_LEN / 2 { CATCH_UP_PAUSE } else { mebibytes * PAUSE };
         self.paused_since.map_or(pause, |since| pause.saturating_sub(now.since(since)))

@@ -211,7 +211,7 @@ fn a_purge_closes_the_file_that_the_scrub_reads() {
             rig.disk.wait(true, &mut done).expect("no fault");
             done.into_iter().for_each(|completion| rig.core.complete(completion));
         }
-        read = read.or(rig.core.scrub.open_file());
+        read = read.or_else(|| rig.core.scrub.open_file());
     }
     let read = read.expect("the scrub has begun to read the first snapshot");
     assert!(!rig.disk.files().contains_key(&read), "{read} is purged");
