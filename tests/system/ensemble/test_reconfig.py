@@ -94,6 +94,9 @@ def test_leader_moves(ensemble, load):
     leader = ensemble.leader()
     absent = others(ensemble, leader)[0]
     ensemble.kill(absent)
+    if ensemble[leader].kind == "zoo":
+        # Until then, the leader counts that follower towards the quorum of a successor.
+        ensemble.wait("the leader has noticed", lambda: f"member left server={absent}" in ensemble[leader].log())
     client_port, _, election_port = ensemble.network.ports[leader]
     ensemble.network.ports[leader] = (client_port, free_port(), election_port)
     reconfig(ensemble, {leader: "participant"})
