@@ -130,6 +130,8 @@ def test_a_later_archive_is_neither_read_in_part_nor_continued(start_server, new
     add_snapshots(server)
     wait_archived(server, write(server))
     wait_for("a snapshot in the archive", lambda: list(tmp_path.glob("1/snapshot/*")))
+    # That snapshot may cover all writes so far, and the archive then has no log.
+    wait_archived(server, write(server))
     server.stop()
     newest = max(tmp_path.glob(pattern))
     if pattern == "archive.json":
