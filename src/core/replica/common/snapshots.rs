@@ -125,7 +125,7 @@ impl Snapshots {
     pub(crate) fn note_installed(&mut self, zxid: Zxid) {
         (self.newest, self.has_failed_install) = (zxid, false);
         self.trigger.reset();
-        // The log measures the room anew.
+        // That measurement was for the old files. The log reports a new one.
         self.room = None;
     }
 
