@@ -46,7 +46,7 @@ Exit codes:
   0  success, or clean shutdown
   1  failure at runtime, or a command found a problem
   2  invalid command line or configuration
-  3  the data folder cannot be used; for `status`, no quorum or no response
+  3  the data folder cannot be used; for `status`, no quorum or no server
   4  the admin port cannot be opened; for `status`, it cannot tell";
 
 /// A coordination server that every ZooKeeper client can use unchanged.
@@ -121,7 +121,7 @@ Exit codes:
   0  healthy; with --can-stop: yes
   1  degraded: clients can write, but a server is down, not ready or has a warning; with --can-stop: no
   2  invalid command line
-  3  unavailable: clients cannot write, or no server responds
+  3  unavailable: clients cannot write, or the named servers are down
   4  unknown: the answer depends on members that cannot be found or asked";
 
 /// Options of `status`.

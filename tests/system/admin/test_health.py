@@ -267,8 +267,15 @@ def test_status_of_apache(patient_ensemble):
 def test_status_without_a_server():
     """A silent port, a closed port and invalid arguments."""
     with socket.create_server(("127.0.0.1", free_port())) as silent:
-        output = status(f"127.0.0.1:{silent.getsockname()[1]}", timeout_ms=200)
-    assert (output["reason"], column(output, "reason")) == ("no server responds", ["no response in time"]), output
+        address = f"127.0.0.1:{silent.getsockname()[1]}"
+        output = status(address, options=["--alone"], timeout_ms=200)
+        assert (output["reason"], column(output, "reason")) == ("no server responds", ["no response in time"]), output
+        # It may be one frozen member of an ensemble that serves.
+        output = status(address, options=["--can-stop", "1"], timeout_ms=200)
+        assert (output["verdict"], output["can_stop"]["answer"]) == ("unknown", None), output
+        assert "may be frozen" in column(status(address, timeout_ms=200), "reason")[0]
+        verdicts = [status(address, *(f"127.0.0.1:{free_port()}" for _ in range(closed)), timeout_ms=200)["verdict"] for closed in (0, 2)]
+        assert verdicts == ["unknown", "unavailable"]
     assert column(status(f"127.0.0.1:{free_port()}"), "reason") == ["connection refused"]
     for arguments in (
         ["--server", "host:port"],

@@ -23,7 +23,7 @@ use crate::common::connect::Credentials;
 use crate::common::logging::{print_error, print_text};
 use crate::config::{self, Source};
 
-/// The exit code if clients cannot write, or if no server responds.
+/// The exit code if clients cannot write, or if the servers refuse the connection.
 const EXIT_UNAVAILABLE: u8 = 3;
 
 /// The exit code if the answer depends on members that cannot be asked.
@@ -92,6 +92,7 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }
+        survey.doubt_silence();
         if args.can_stop.is_none() {
             survey.doubt_silent_voters();
         }

@@ -223,6 +223,23 @@ impl Survey {
         }
     }
 
+    /// If no server answers, a silent one may be a single frozen member, or this machine may be cut off. Only a refusal
+    /// shows that a server is down.
+    pub(super) fn doubt_silence(&mut self) {
+        if self.answers.iter().any(|answer| answer.report.is_ok()) {
+            return;
+        }
+        for answer in &mut self.answers {
+            answer.report = match &answer.report {
+                Err(Miss::Unreachable(reason)) if reason == TIMED_OUT => {
+                    Err(Miss::Unknown(format!("{reason}; it may be frozen, or cut off from this machine")))
+                }
+                Err(Miss::Unreachable(reason)) if reason != REFUSED => Err(Miss::Unknown(reason.clone())),
+                _ => continue,
+            };
+        }
+    }
+
     /// If the leader has all voters, a silent one may only be hidden from this machine. It may also have hung a moment
     /// ago, so this is too lenient for deciding whether another member can stop.
     pub(super) fn doubt_silent_voters(&mut self) {
