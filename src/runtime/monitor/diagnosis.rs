@@ -36,7 +36,7 @@ const START_OR_RESTORE: &str = "If a voter with data is down, start it. If none 
 
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
     votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
-    If a quorum is lost for good, see `zoo-server recover --help`.";
+    Only if a quorum is lost for good, see `zoo-server recover --help`, which can lose writes.";
 
 /// The diagnosis of the member that has made this report.
 pub(crate) fn diagnose(report: &EnsembleReport) -> Diagnosis {
