@@ -393,3 +393,18 @@ impl LogCore {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_shrinks_as_the_writes_outrun_the_purge() {
+        let pause_after = |written: u64| {
+            let mut purge = Purge { dying: ["log.1.purged".to_owned()].into(), ..Purge::default() };
+            purge.count_written(written as usize);
+            purge.remaining_pause(Instant(0))
+        };
+        assert_eq!([0, LAG_MAX, LAG_MAX + 1].map(pause_after), [PAUSE, CATCH_UP_PAUSE, Duration::ZERO]);
+    }
+}
