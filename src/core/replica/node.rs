@@ -327,6 +327,11 @@ impl Replica {
         Some(member.committed().min(self.common.log_durable()))
     }
 
+    /// Whether the member is about to replace an Apache leader's fuzzy snapshot. That ends even if the attempt fails.
+    pub const fn awaits_exact_snapshot(&self) -> bool {
+        self.common.snapshots().awaits_exact()
+    }
+
     /// Takes a snapshot after the next write.
     pub fn request_snapshot(&mut self) {
         self.common.snapshots_mut().request();

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.backup.helpers import archiving, backup, wait_archived, write
 from tests.system.ensemble.scenario import MIXED, SESSIONS_SURVIVE, back, scenario
 from tests.system.lib.bench import writes, writing
 from tests.system.lib.client import BAD_VERSION, NO_NODE, OK, Client, Gone, Refused
@@ -281,10 +282,12 @@ def test_sync(ensemble, load):
 
 
 @pytest.mark.full
-def test_a_restart_after_a_fuzzy_snapshot_raises_no_alarm(new_ensemble):
+def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path):
     """Under load, Apache's snapshot has effects of later writes. So the digests of those writes differ in a replay."""
     ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED)
     assert ensemble.start([2, 3]) == 3
+    (store := tmp_path / "archive").mkdir()
+    ensemble[1].keys |= archiving(store, interval="100ms")
     with writing([ensemble[2]], "--connections", 4, "--outstanding", 4, "--keys", 2000, "--data", 10_000):
         wait_for("the tree is built", lambda: writes(ensemble[2]) > 4000, every=0.1)
         ensemble[1].spawn()
@@ -292,6 +295,8 @@ def test_a_restart_after_a_fuzzy_snapshot_raises_no_alarm(new_ensemble):
     ensemble.wait_settled()
     installed, serving = re.findall(r"(?:installed snapshot from|synchronized with the) leader .*?zxid=(\w+)", ensemble[1].log())[-2:]
     wait_for("an exact snapshot", lambda: installed == serving or "snapshot written" in ensemble[1].log())
+    wait_archived(ensemble[1], write(ensemble[1]))
+    backup("verify", store)
     ensemble.kill(1)
     ensemble.start([1])
     assert "digest differs" not in ensemble[1].log()

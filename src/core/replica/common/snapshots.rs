@@ -32,6 +32,8 @@ pub(crate) struct Snapshots {
     room: Option<Room>,
     /// Whether the leader's snapshot did not fit, and none was saved since. Its tree may be much larger than this one.
     has_failed_install: bool,
+    /// Whether the newest snapshot is an Apache leader's fuzzy one, and an exact one is due or running.
+    awaits_exact: bool,
 }
 
 impl Snapshots {
@@ -46,6 +48,7 @@ impl Snapshots {
             free_bytes: u64::MAX,
             room: None,
             has_failed_install: false,
+            awaits_exact: false,
         }
     }
 
@@ -103,7 +106,7 @@ impl Snapshots {
     }
 
     pub(super) const fn finish(&mut self) {
-        self.is_running = false;
+        (self.is_running, self.awaits_exact) = (false, false);
     }
 
     /// Makes a snapshot due, unless one is running.
@@ -111,6 +114,16 @@ impl Snapshots {
         if !self.is_running {
             self.trigger.fire();
         }
+    }
+
+    /// Makes a snapshot due, because the newest one may have effects of later transactions.
+    pub(crate) fn request_exact(&mut self) {
+        self.awaits_exact = true;
+        self.request();
+    }
+
+    pub(crate) const fn awaits_exact(&self) -> bool {
+        self.awaits_exact
     }
 
     pub(crate) const fn is_running(&self) -> bool {
@@ -123,7 +136,7 @@ impl Snapshots {
 
     /// Records that the leader's snapshot has replaced all others.
     pub(crate) fn note_installed(&mut self, zxid: Zxid) {
-        (self.newest, self.has_failed_install) = (zxid, false);
+        (self.newest, self.has_failed_install, self.awaits_exact) = (zxid, false, false);
         self.trigger.reset();
         // That measurement was for the old files. The log reports a new one.
         self.room = None;

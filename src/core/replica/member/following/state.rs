@@ -144,7 +144,7 @@ impl Following {
         if by == "SNAP" && self.zab.has_apache_leader() && cx.common.pipeline().zxid() > cx.common.snapshots().newest()
         {
             // A restart would take the saved snapshot for exact, and report the differing digests as damage.
-            cx.common.snapshots_mut().request();
+            cx.common.snapshots_mut().request_exact();
         }
         cx.common.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfig_common::write_config_znode(cx);
