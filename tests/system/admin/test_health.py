@@ -274,8 +274,10 @@ def test_status_without_a_server():
         output = status(address, options=["--can-stop", "1"], timeout_ms=200)
         assert (output["verdict"], output["can_stop"]["answer"]) == ("unknown", None), output
         assert "may be frozen" in column(status(address, timeout_ms=200), "reason")[0]
-        verdicts = [status(address, *(f"127.0.0.1:{free_port()}" for _ in range(closed)), timeout_ms=200)["verdict"] for closed in (0, 2)]
-        assert verdicts == ["unknown", "unavailable"]
+        closed = [f"127.0.0.1:{free_port()}" for _ in range(2)]
+        verdicts = [status(address, *closed[:count], timeout_ms=200)["verdict"] for count in range(3)]
+        assert verdicts == ["unknown", "unknown", "unavailable"]
+    assert status(closed[0], options=["--can-stop", "1"])["can_stop"]["answer"] is None
     assert column(status(f"127.0.0.1:{free_port()}"), "reason") == ["connection refused"]
     for arguments in (
         ["--server", "host:port"],

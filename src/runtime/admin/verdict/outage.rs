@@ -48,13 +48,14 @@ impl Ensemble<'_> {
             self.servers.iter().filter(|it| !is_unknown(it) && (it.is_voter || it.id.is_none() || !are_voters_known));
         // Two addresses may belong to one member.
         let out: BTreeSet<_> = out.map(|server| server.id.ok_or(&server.name)).collect();
-        // Apache's server does not tell its voters while it has no leader. Most ensembles have three or more.
+        // Apache's server does not tell its voters while it has no leader, nor does a silent one. Most ensembles have three
+        // or more.
         let is_leaderless = self
             .servers
             .iter()
             .filter_map(Server::health)
             .any(|it| matches!(it.state, State::NotServing | State::ReadOnly));
-        let assumed = self.servers.len().max(if is_leaderless { 3 } else { 1 });
+        let assumed = self.servers.len().max(if is_leaderless || self.servers.iter().any(is_unknown) { 3 } else { 1 });
         let voters = self.voters().map_or(assumed, |voters| voters as usize);
         voters.saturating_sub(out.len()) > voters / 2
     }

@@ -108,6 +108,9 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
         servers.iter().any(|server| server.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
     let stop = |id: ServerId| match &survey.membership {
         Some(all) if !all.members.contains_key(&id) => Err(format!("--can-stop: the ensemble has no server {}", id.0)),
+        _ if servers.iter().all(|server| server.health().is_none()) => {
+            Ok((id, CanStop::Unknown("no server has answered; name all members with --server".to_owned())))
+        }
         _ if verdict.level == Level::Unavailable && verdict.is_certain => {
             Ok((id, CanStop::No("clients cannot write even now".to_owned())))
         }
