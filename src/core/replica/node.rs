@@ -327,7 +327,7 @@ impl Replica {
         Some(member.committed().min(self.common.log_durable()))
     }
 
-    /// Whether the member is about to replace an Apache leader's fuzzy snapshot. That ends even if the attempt fails.
+    /// Whether the member has yet to replace an Apache leader's fuzzy snapshot. That ends even if the attempt fails.
     pub const fn awaits_exact_snapshot(&self) -> bool {
         self.common.snapshots().awaits_exact()
     }

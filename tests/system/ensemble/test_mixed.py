@@ -1,7 +1,6 @@
 """Ensembles that mix Debian's Apache ZooKeeper and our server. test_reconfig.py and test_names.py have more of them."""
 
 import os
-import re
 from contextlib import suppress
 from itertools import pairwise
 from pathlib import Path
@@ -282,24 +281,28 @@ def test_sync(ensemble, load):
 
 
 @pytest.mark.full
-def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path):
+@pytest.mark.parametrize("loses_leader", [False, True], ids=["same_leader", "next_leader"])
+def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, loses_leader):
     """Under load, Apache's snapshot has effects of later writes. So the digests of those writes differ in a replay."""
     ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED)
     assert ensemble.start([2, 3]) == 3
+    member = ensemble[1]
     (store := tmp_path / "archive").mkdir()
-    ensemble[1].keys |= archiving(store, interval="100ms")
+    member.keys |= archiving(store, interval="100ms")
     with writing([ensemble[2]], "--connections", 4, "--outstanding", 4, "--keys", 2000, "--data", 10_000):
         wait_for("the tree is built", lambda: writes(ensemble[2]) > 4000, every=0.1)
-        ensemble[1].spawn()
-        wait_for("the member serves", ensemble[1].mode)
+        member.spawn()
+        if loses_leader:
+            wait_for("the snapshot", lambda: "installed snapshot" in member.log(), every=0.001)
+            ensemble.kill(3)
+            ensemble[3].spawn()
+        wait_for("the member serves", member.mode)
     ensemble.wait_settled()
-    installed, serving = re.findall(r"(?:installed snapshot from|synchronized with the) leader .*?zxid=(\w+)", ensemble[1].log())[-2:]
-    wait_for("an exact snapshot", lambda: installed == serving or "snapshot written" in ensemble[1].log())
-    wait_archived(ensemble[1], write(ensemble[1]))
+    wait_archived(member, write(member))
     backup("verify", store)
     ensemble.kill(1)
     ensemble.start([1])
-    assert "digest differs" not in ensemble[1].log()
+    assert "digest differs" not in member.log()
 
 
 def truncate(ensemble, load):

@@ -32,8 +32,18 @@ pub(crate) struct Snapshots {
     room: Option<Room>,
     /// Whether the leader's snapshot did not fit, and none was saved since. Its tree may be much larger than this one.
     has_failed_install: bool,
-    /// Whether the newest snapshot is an Apache leader's fuzzy one, and an exact one is due or running.
-    awaits_exact: bool,
+    /// `None` unless the newest snapshot came from an Apache leader.
+    fuzzy: Option<Fuzzy>,
+}
+
+/// An Apache leader's snapshot may have effects of later transactions. A restart or an archive would take it for exact,
+/// and report the differing digests as damage. So the member replaces it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Fuzzy {
+    /// The member has not served since, so it may still lack those transactions. It may get them from another leader.
+    Incomplete,
+    /// An exact snapshot is due or running.
+    Replacing,
 }
 
 impl Snapshots {
@@ -48,7 +58,7 @@ impl Snapshots {
             free_bytes: u64::MAX,
             room: None,
             has_failed_install: false,
-            awaits_exact: false,
+            fuzzy: None,
         }
     }
 
@@ -105,8 +115,9 @@ impl Snapshots {
         (self.tree_bytes, self.free_bytes) = (tree_bytes, free_bytes);
     }
 
-    pub(super) const fn finish(&mut self) {
-        (self.is_running, self.awaits_exact) = (false, false);
+    pub(super) fn finish(&mut self) {
+        self.is_running = false;
+        self.fuzzy.take_if(|fuzzy| *fuzzy == Fuzzy::Replacing);
     }
 
     /// Makes a snapshot due, unless one is running.
@@ -116,14 +127,21 @@ impl Snapshots {
         }
     }
 
-    /// Makes a snapshot due, because the newest one may have effects of later transactions.
-    pub(crate) fn request_exact(&mut self) {
-        self.awaits_exact = true;
-        self.request();
+    /// Records whether the snapshot that the member begins to install may be fuzzy.
+    pub(crate) fn note_received(&mut self, is_fuzzy: bool) {
+        self.fuzzy = is_fuzzy.then_some(Fuzzy::Incomplete);
+    }
+
+    /// Call this when the member begins to serve at `zxid`. If nothing has followed the snapshot, it is exact.
+    pub(crate) fn replace_fuzzy(&mut self, zxid: Zxid) {
+        self.fuzzy = self.fuzzy.filter(|_| zxid > self.newest).map(|_| Fuzzy::Replacing);
+        if self.fuzzy.is_some() {
+            self.request();
+        }
     }
 
     pub(crate) const fn awaits_exact(&self) -> bool {
-        self.awaits_exact
+        self.fuzzy.is_some()
     }
 
     pub(crate) const fn is_running(&self) -> bool {
@@ -136,7 +154,7 @@ impl Snapshots {
 
     /// Records that the leader's snapshot has replaced all others.
     pub(crate) fn note_installed(&mut self, zxid: Zxid) {
-        (self.newest, self.has_failed_install, self.awaits_exact) = (zxid, false, false);
+        (self.newest, self.has_failed_install) = (zxid, false);
         self.trigger.reset();
         // That measurement was for the old files. The log reports a new one.
         self.room = None;

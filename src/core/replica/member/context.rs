@@ -98,6 +98,8 @@ impl Context<'_> {
         *self.backoff = Backoff::default();
         self.carryover.note_serving();
         *self.abstention = Abstention::default();
+        let zxid = self.common.pipeline().view().zxid();
+        self.common.snapshots_mut().replace_fuzzy(zxid);
         let Some(kept) = self.kept.take() else {
             self.common.publish_head();
             self.common.announce(serving_state);

@@ -141,11 +141,6 @@ impl Following {
         // may contain parts of later transactions, so the digests need not match at first. By UPTODATE, all of those
         // transactions have arrived.
         cx.common.pipeline_mut().end_fuzzy();
-        if by == "SNAP" && self.zab.has_apache_leader() && cx.common.pipeline().zxid() > cx.common.snapshots().newest()
-        {
-            // A restart would take the saved snapshot for exact, and report the differing digests as damage.
-            cx.common.snapshots_mut().request_exact();
-        }
         cx.common.pipeline_mut().set_leaders_key_use(self.zab.leaders_key());
         reconfig_common::write_config_znode(cx);
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
@@ -631,6 +626,7 @@ impl Following {
             self.digests = Digests::Excused;
         }
         let is_foreign = self.digests == Digests::Excused || self.zab.relation() == Some(Relation::Unverified);
+        cx.common.snapshots_mut().note_received(self.zab.has_apache_leader());
         rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
         Ok(())
     }
