@@ -149,6 +149,7 @@ def test_top(browser, new_ensemble):
         shoot(browser, "top-clients")
         browser.resize(390, 800)
         assert browser.run("document.documentElement.scrollWidth <= 390"), "only the table may scroll sideways"
+        assert browser.run("document.querySelector('th[aria-sort]').getBoundingClientRect().right <= 378"), "the rate is cut off"
         shoot(browser, "top-narrow")
         browser.resize(1280, 900)
         browser.click("button", "Largest subtrees")

@@ -46,14 +46,15 @@ function topView() {
     { title: "Operation", cell: (row) => row.operation },
     { title: "Path", cell: pathCell },
   ];
-  const clientColumns = () =>
-    [CLIENT, top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, { title: "Action", cell: limitButton }].filter(Boolean);
+  const clientTable = (rows) =>
+    loadTable([CLIENT], rows, [top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, { title: "Action", cell: limitButton }].filter(Boolean));
 
-  function loadTable(columns, rows) {
+  /** The columns in `last` follow the figures, which a narrow screen would otherwise hide. */
+  function loadTable(columns, rows, last = []) {
     const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
     const share = { title: "Share", cell: (row) => h("div.usage", null, `${Math.round((100 * row[sort]) / top.total[sort])} %`, meter(row[sort] / top.total[sort])) };
     const heaviest = rows.filter((row) => row[sort] > top.total[sort] * SHARE_MIN).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
-    const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share];
+    const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share, ...last];
     return [table(ranking, all, heaviest), heaviest.length === 0 && empty("Nothing stands out.")];
   }
 
@@ -66,11 +67,11 @@ function topView() {
 
   function rankingCard() {
     const tables = {
-      "Clients": () => loadTable(clientColumns(), top.clients),
+      "Clients": () => clientTable(top.clients),
       "Who does what": () => loadTable([CLIENT, OPERATION, PATH], top.details),
       "Paths": () => loadTable([PATH], top.paths),
       "Operations": () => loadTable([OPERATION], top.operations),
-      "Addresses": () => loadTable(clientColumns(), top.addresses),
+      "Addresses": () => clientTable(top.addresses),
       "Largest subtrees": subtreeTable,
     };
     // Without logins, the clients are the addresses.
