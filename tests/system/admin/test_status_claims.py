@@ -122,6 +122,15 @@ def test_a_named_member_that_cannot_be_asked_does_not_count_for_a_stop(new_ensem
     assert f"server {follower} must not stop" in table(*named, options=["--can-stop", str(follower)])
 
 
+def test_a_member_that_runs_standalone_may_stop_but_carries_no_quorum(new_ensemble, server):
+    ensemble = new_ensemble()
+    ensemble.start([1, 2])
+    named = ensemble[1].address, ensemble[2].address, server.address
+    answers = [f"server {each} must not stop" in table(*named, options=["--can-stop", str(each)]) for each in ensemble.ids]
+    assert answers == [True, True, False]
+    assert "has no replica" in table(server.address, options=["--can-stop", "1"])
+
+
 def test_the_leaders_member_list_counts(new_ensemble):
     ensemble = new_ensemble()
     for member in ensemble.members.values():

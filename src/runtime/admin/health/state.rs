@@ -182,5 +182,5 @@ impl From<State> for &'static str {
 pub(super) const FREE_DISK_SPACE: &str = "Enlarge the volume, or remove other programs' files from it. If autopurge.purgeInterval is 0, remove that key. Do not delete \
      log files by hand.";
 
-pub(super) const FREE_MEMORY: &str = "Restart the server with a higher memory limit or zoo.memory.quota, or delete znodes that nobody needs \
-    (`zoo-server top` finds the largest).";
+pub(super) const FREE_MEMORY: &str = "Restart one server at a time with a higher memory limit or zoo.memory.quota, or delete znodes that nobody \
+    needs (`zoo-server top` finds the largest).";

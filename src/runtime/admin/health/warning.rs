@@ -169,16 +169,18 @@ impl Warning {
             Self::CredentialsRejected => (
                 "credentials_rejected",
                 "peers would reject this server's credentials on a new connection",
-                "Fix that before you restart a member, because elections may fail. `zoo-server run ZOO_CFG --check` gives the reason.",
+                "Fix the credentials before you restart a member, because elections may fail. `zoo-server run ZOO_CFG --check` gives the reason.",
             ),
             Self::ReloadRefused => (
                 "reload_refused",
                 "the new certificate files do not work, so the old ones stay in use",
                 "Fix the files before this server restarts. Its log says why, under \"cannot reload certificates\".",
             ),
-            Self::CertificateExpiring => {
-                ("certificate_expiring", "a certificate or its CA expires soon", "Renew it as the TLS guide describes.")
-            }
+            Self::CertificateExpiring => (
+                "certificate_expiring",
+                "a certificate or its CA expires soon",
+                "Renew the certificate as the TLS guide describes.",
+            ),
             Self::RevocationListExpiring => (
                 "revocation_list_expiring",
                 "a revocation list expires soon, or cannot be loaded",

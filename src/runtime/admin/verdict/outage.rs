@@ -126,7 +126,7 @@ impl Ensemble<'_> {
             format!("Start {goal}.{}", if is_election { " The election then completes by itself." } else { "" }),
             "If they are running, this server is cut off from them. Check the network and their consoles.".into(),
             "Do not delete any data directory. It may hold the only copy of recent writes.".into(),
-            "If they are lost for good, see \"Two of three servers are gone\" in the guide.".into(),
+            "If they are lost for good, see \"Recover from a lost quorum\" in the guide.".into(),
         ];
         let reason = format!("only {running} of {all} voting servers {verb} reachable{needed}");
         self.unavailable("No quorum", reason, detail, advice)

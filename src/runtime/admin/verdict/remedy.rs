@@ -23,7 +23,7 @@ const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it 
     their settings for TLS and SASL.";
 
 const ASK_OTHERS: &str = "Change nothing before you know the state of the other members, because they may have a leader. If \
-    they do not answer here, ask them from another machine. If they are lost for good, see \"Two of three servers are gone\" \
+    they do not answer here, ask them from another machine. If they are lost for good, see \"Recover from a lost quorum\" \
     in the guide.";
 
 const START_SERVER: &str =

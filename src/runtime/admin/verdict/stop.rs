@@ -2,6 +2,7 @@
 
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::Membership;
+use zoo_core::replica::message::ServingState;
 
 use super::Ensemble;
 use super::server::{Finding, Server, names};
@@ -27,6 +28,7 @@ impl CanStop {
         let others = || servers.iter().filter(|server| server.is_voter && server.id != Some(id));
         let is_unknown = |server: &&Server| server.finding == Finding::Unknown && !is_complete;
         let is_fit = |server: &&Server| match server.health() {
+            Some(health) if health.role == Some(ServingState::Standalone) => false,
             Some(health) => health.state.accepts_writes() && !health.warnings.iter().any(threatens_service),
             None => server.finding == Finding::Unknown && is_complete,
         };

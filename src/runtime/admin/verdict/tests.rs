@@ -215,10 +215,10 @@ fn a_members_own_remedy_is_given_only_if_the_others_confirm_its_view() {
 }
 
 #[test]
-fn the_guide_has_the_section_that_the_advice_names() {
+fn the_guide_has_the_page_that_the_advice_names() {
     let verdict = of_members(&[reported(Health::new(State::Electing)), Finding::Down, Finding::Down]);
-    let section = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
-    assert!(include_str!("../../../guide/operate/lost-quorum.md").contains(&format!("## {section}\n")));
+    let title = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
+    assert!(include_str!("../../../guide/operate/lost-quorum.md").starts_with(&format!("# {title}\n")));
 }
 
 #[test]
@@ -236,6 +236,7 @@ fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
         (vec![leader(None), warning(Warning::ListLong), warning(Warning::DiskFull)], "nny"),
         (vec![leader(None), follower(), follower(), follower(), Unreachable], "yyyyy"),
         (vec![leader(None), follower(), warning(Warning::DataDamaged)], "yyn"),
+        (vec![leader(Some(2)), follower(), serving(ServingState::Standalone)], "nny"),
         (vec![leader(None), follower()], "nn"),
     ] {
         let answer = |id| match CanStop::of(&servers(&findings), &membership(findings.len()), ServerId(id)) {

@@ -114,8 +114,8 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
         _ if verdict.level == Level::Unavailable && verdict.is_certain => {
             Ok((id, CanStop::No("clients cannot write even now".to_owned())))
         }
-        _ if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
         Some(membership) => Ok((id, CanStop::of(&for_stop(&survey), membership, id))),
+        None if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
         None => Ok((id, CanStop::Unknown("the members could not be found; name an admin port".to_owned()))),
     };
     Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
