@@ -19,7 +19,6 @@ import pytest
 from tests.system import ROOT
 from tests.system.admin.browser import Browser
 from tests.system.clients.credentials import CLIENT_SUBJECT, sasl_keys
-from tests.system.lib import ensemble as ensembles
 from tests.system.lib.client import Client
 from tests.system.lib.frames import ADMIN, ALL, OPEN, READ, Op, auth_body, create_body, digest_id, i32, multi_body, path_watch, string
 from tests.system.lib.servers import free_port, zoo_binary
@@ -587,20 +586,6 @@ def test_required_certificates(new_server):
     assert outcome(server, tls=client_context("client_self.pem")) == "CERTIFICATE_REQUIRED", "only the admin port trusts it"
     assert outcome(server, tls=client_context("client.pem")) == "OK"
     assert {"scheme": "x509", "name": CLIENT_SUBJECT} in api(server, "identity", tls=client_context("client.pem"))["identities"]
-
-
-class SeparateHosts(ensembles.Loopback):
-    """Like separate machines: each member has its own address, and all use the same ports."""
-
-    def __init__(self, ids):
-        super().__init__([0])
-        self.ports = dict.fromkeys(ids, self.ports[0])
-
-    def host(self, identity):
-        return f"127.0.0.{10 + identity}"
-
-
-ensembles.NETWORKS["hosts"] = SeparateHosts
 
 
 def with_consoles(new_ensemble, kinds, network):

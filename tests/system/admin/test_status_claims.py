@@ -126,9 +126,18 @@ def test_a_member_that_runs_standalone_may_stop_but_carries_no_quorum(new_ensemb
     ensemble = new_ensemble()
     ensemble.start([1, 2])
     named = ensemble[1].address, ensemble[2].address, server.address
-    answers = [f"server {each} must not stop" in table(*named, options=["--can-stop", str(each)]) for each in ensemble.ids]
-    assert answers == [True, True, False]
+    assert [f"\nserver {each} can stop" in table(*named, options=["--can-stop", str(each)]) for each in (1, 2, 3)] == [False, False, True]
     assert "has no replica" in table(server.address, options=["--can-stop", "1"])
+
+
+def test_a_stopped_member_has_one_row(new_ensemble):
+    """The others know only its admin port, and the operator names its client port."""
+    ensemble, port = new_ensemble(network="hosts"), free_port()
+    for member in ensemble.members.values():
+        member.keys |= admin_keys() | {"admin.serverAddress": member.host, "admin.serverPort": port}
+    ensemble.start([1, 2])
+    answer = status(*(ensemble[each].address for each in (1, 2)), f"{ensemble[3].host}:{free_port()}")
+    assert [server["id"] for server in answer["servers"]] == [1, 2, 3], answer
 
 
 def test_the_leaders_member_list_counts(new_ensemble):

@@ -352,7 +352,18 @@ class Wan(Namespaces):
         super().close()
 
 
-NETWORKS = {"loopback": Loopback, "namespaces": Namespaces, "pods": Pods, "wildcards": WildcardPods, "wan": Wan}
+class SeparateHosts(Loopback):
+    """Like separate machines: each member has its own address, and all use the same ports."""
+
+    def __init__(self, ids):
+        super().__init__([0])
+        self.ports = dict.fromkeys(ids, self.ports[0])
+
+    def host(self, identity):
+        return f"127.0.0.{10 + identity}"
+
+
+NETWORKS = {"loopback": Loopback, "hosts": SeparateHosts, "namespaces": Namespaces, "pods": Pods, "wildcards": WildcardPods, "wan": Wan}
 
 
 def namespaces_permitted():

@@ -166,7 +166,10 @@ impl Survey {
             // If the only missing member has no known port, a named address that is out of service is taken for its own.
             let is_own = |answer: &Answer| match &ports[..] {
                 [] => jobs.len() == 1 && answer.health().is_none_or(|health| !health.state.accepts_writes()),
-                ports => ports.contains(&answer.address),
+                ports => {
+                    ports.contains(&answer.address)
+                        || answer.report.is_err() && is_alone_on(&membership, member.id, &answer.address.host)
+                }
             };
             let named = self.answers.iter_mut().find(|answer| answer.id.is_none() && is_own(answer));
             if let Some(named) = named {
@@ -350,6 +353,12 @@ impl Survey {
         };
         started.into_iter().map(finish).collect()
     }
+}
+
+/// Whether `id` is the only member on `host`. Any port there is then taken for its own.
+fn is_alone_on(membership: &Membership, id: ServerId, host: &str) -> bool {
+    let there = membership.members.values().filter(|it| it.addresses.iter().any(|at| at.quorum.host == host));
+    there.map(|member| member.id).eq([id])
 }
 
 /// A guessed port may belong to another server.
