@@ -185,9 +185,8 @@ impl Log {
             zxid: self.zxid,
             digest_version: 2,
             digest: 1,
-            sessions: 0,
-            acls: 0,
             znodes: len.div_ceil(FILLER.len() as u64),
+            ..SnapshotInfo::default()
         };
         self.core.handle(Command::Snapshot(Box::new(Filler { info, left: info.znodes })));
         self.step();

@@ -327,11 +327,6 @@ impl Replica {
         Some(member.committed().min(self.common.log_durable()))
     }
 
-    /// Whether the member has yet to replace an Apache leader's fuzzy snapshot. That ends even if the attempt fails.
-    pub const fn awaits_exact_snapshot(&self) -> bool {
-        self.common.snapshots().awaits_exact()
-    }
-
     /// Takes a snapshot after the next write.
     pub fn request_snapshot(&mut self) {
         self.common.snapshots_mut().request();
@@ -348,9 +343,13 @@ impl Replica {
 
     /// Records the snapshot that recovery has loaded: its zxid, and its size in bytes. The log that was `replayed` after
     /// it counts toward the next snapshot. Otherwise each restart would make the next one longer.
-    pub fn note_recovery(&mut self, zxid: Zxid, len: u64, replayed: Growth) {
+    pub fn note_recovery(&mut self, zxid: Zxid, len: u64, is_fuzzy: bool, replayed: Growth) {
+        if is_fuzzy {
+            self.common.pipeline_mut().begin_fuzzy();
+        }
         let snapshots = self.common.snapshots_mut();
         snapshots.note_written(zxid, len);
+        snapshots.note_fuzzy(is_fuzzy);
         snapshots.count_logged(replayed.records, replayed.bytes);
     }
 

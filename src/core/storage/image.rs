@@ -36,6 +36,7 @@ const NULL_LEN: u32 = u32::MAX;
 pub struct ImageSource {
     records: LazyCell<Records, Box<dyn FnOnce() -> Records + Send>>,
     is_foreign: bool,
+    is_fuzzy: bool,
     growth_max: Growth,
 }
 
@@ -44,7 +45,7 @@ impl ImageSource {
     /// zxid, each with its timeout.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let records = Box::new(|| Records::new(version, sessions));
-        Self { records: LazyCell::new(records), is_foreign: false, growth_max: Growth::FREE }
+        Self { records: LazyCell::new(records), is_foreign: false, is_fuzzy: false, growth_max: Growth::FREE }
     }
 
     /// Sets [`SnapshotSource::growth_max`].
@@ -56,11 +57,16 @@ impl ImageSource {
     pub fn over_another_history(self, is_foreign: bool) -> Self {
         Self { is_foreign, ..self }
     }
+
+    /// Sets [`SnapshotInfo::is_fuzzy`].
+    pub fn fuzzy(self, is_fuzzy: bool) -> Self {
+        Self { is_fuzzy, ..self }
+    }
 }
 
 impl SnapshotSource for ImageSource {
     fn info(&self) -> SnapshotInfo {
-        self.records.info
+        SnapshotInfo { is_fuzzy: self.is_fuzzy, ..self.records.info }
     }
 
     fn is_of_another_history(&self) -> bool {
@@ -98,6 +104,7 @@ impl Records {
             sessions: sessions.len() as u64,
             acls: lists.len() as u64,
             znodes: walk.left() as u64,
+            is_fuzzy: false,
         };
         Self { walk, info, sessions: sessions.into_iter(), lists: lists.into_iter(), scratch: Vec::new() }
     }

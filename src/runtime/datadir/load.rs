@@ -37,6 +37,8 @@ pub(crate) struct Recovered {
     pub(crate) transactions: u64,
     /// Size of the loaded snapshot in bytes.
     pub(crate) snapshot_len: u64,
+    /// Whether that snapshot is fuzzy.
+    pub(crate) is_fuzzy: bool,
     /// The log after that snapshot.
     pub(crate) replayed: Growth,
     /// The zxid of that snapshot, or zero without one.
@@ -92,6 +94,7 @@ impl DataDir {
             history: recovered.history,
             transactions: recovered.transactions,
             snapshot_len: recovered.snapshot_len,
+            is_fuzzy: recovered.is_fuzzy,
             replayed: Growth { records: recovered.transactions, bytes: recovered.transaction_bytes },
             snapshot: recovered.snapshot.unwrap_or_default(),
             took: clock::now().since(start),

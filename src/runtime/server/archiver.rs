@@ -70,10 +70,6 @@ impl Exchange {
     /// The replica's side. A member that has lost its leader keeps its last value, so those writes are still archived.
     /// Only the last meeting waits for the lock, because the archiver's low priority can make that long.
     pub(super) fn meet_replica(&self, replica: &mut Replica, is_last: bool) {
-        // The archive would begin with the fuzzy snapshot, and `backup verify` would report its digests as damage.
-        if replica.awaits_exact_snapshot() && !is_last {
-            return;
-        }
         if let Some(mut shared) = if is_last { self.committed.lock().ok() } else { self.committed.try_lock().ok() } {
             *shared = replica.committed().or_else(|| shared.take());
             if let Some((shared, earlier)) = shared.as_mut().zip(replica.committed_earlier()) {

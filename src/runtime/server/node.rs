@@ -269,7 +269,7 @@ fn build_replica(
             Replica::join(replica_options, member, pipeline, recovered.epochs, history, now)
         }
     };
-    replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.replayed);
+    replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.is_fuzzy, recovered.replayed);
     replica.report_memory(now, MemoryReport { used, limit });
     warn_of_quota(&replica.condition());
     (replica, recovered.core)

@@ -281,8 +281,8 @@ def test_sync(ensemble, load):
 
 
 @pytest.mark.full
-@pytest.mark.parametrize("loses_leader", [False, True], ids=["same_leader", "next_leader"])
-def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, loses_leader):
+@pytest.mark.parametrize("victim", [None, 3, 1], ids=["same_leader", "next_leader", "restarted"])
+def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, victim):
     """Under load, Apache's snapshot has effects of later writes. So the digests of those writes differ in a replay."""
     ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED)
     assert ensemble.start([2, 3]) == 3
@@ -292,10 +292,12 @@ def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, loses_leader):
     with writing([ensemble[2]], "--connections", 4, "--outstanding", 4, "--keys", 2000, "--data", 10_000):
         wait_for("the tree is built", lambda: writes(ensemble[2]) > 4000, every=0.1)
         member.spawn()
-        if loses_leader:
-            wait_for("the snapshot", lambda: "installed snapshot" in member.log(), every=0.001)
-            ensemble.kill(3)
-            ensemble[3].spawn()
+        if victim:
+            # The leader dies before the member has the later writes. The member dies before its own snapshot.
+            line = "installed snapshot" if victim == 3 else "synchronized with the leader"
+            wait_for(line, lambda: line in member.log(), every=0.001)
+            ensemble.kill(victim)
+            ensemble[victim].spawn()
         wait_for("the member serves", member.mode)
     ensemble.wait_settled()
     wait_archived(member, write(member))
@@ -303,6 +305,18 @@ def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, loses_leader):
     ensemble.kill(1)
     ensemble.start([1])
     assert "digest differs" not in member.log()
+
+
+def test_an_idle_member_replaces_an_apache_leaders_snapshot(new_ensemble, tmp_path):
+    """No write follows the snapshot, so the exact one has the same name."""
+    ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED | {"snapshotSizeFactor": -1})
+    assert ensemble.start([2, 3]) == 3
+    zxid = write(ensemble[3], 600)
+    ensemble.start([1])
+    wait_for("an exact snapshot", lambda: "snapshot written" in ensemble[1].log())
+    assert 'synchronized_by="SNAP"' in ensemble[1].log()
+    assert f"{zxid:#x}" in backup("create", ensemble[1].config_file, "--to", tmp_path / "archive")
+    backup("verify", tmp_path / "archive")
 
 
 def truncate(ensemble, load):

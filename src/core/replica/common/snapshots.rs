@@ -32,18 +32,8 @@ pub(crate) struct Snapshots {
     room: Option<Room>,
     /// Whether the leader's snapshot did not fit, and none was saved since. Its tree may be much larger than this one.
     has_failed_install: bool,
-    /// `None` unless the newest snapshot came from an Apache leader.
-    fuzzy: Option<Fuzzy>,
-}
-
-/// An Apache leader's snapshot may have effects of later transactions. A restart or an archive would take it for exact,
-/// and report the differing digests as damage. So the member replaces it.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Fuzzy {
-    /// The member has not served since, so it may still lack those transactions. It may get them from another leader.
-    Incomplete,
-    /// An exact snapshot is due or running.
-    Replacing,
+    /// Whether the newest snapshot came from an Apache leader. It is of no use to an archive, so the member replaces it.
+    is_fuzzy: bool,
 }
 
 impl Snapshots {
@@ -58,7 +48,7 @@ impl Snapshots {
             free_bytes: u64::MAX,
             room: None,
             has_failed_install: false,
-            fuzzy: None,
+            is_fuzzy: false,
         }
     }
 
@@ -115,9 +105,8 @@ impl Snapshots {
         (self.tree_bytes, self.free_bytes) = (tree_bytes, free_bytes);
     }
 
-    pub(super) fn finish(&mut self) {
+    pub(super) const fn finish(&mut self) {
         self.is_running = false;
-        self.fuzzy.take_if(|fuzzy| *fuzzy == Fuzzy::Replacing);
     }
 
     /// Makes a snapshot due, unless one is running.
@@ -127,21 +116,20 @@ impl Snapshots {
         }
     }
 
-    /// Records whether the snapshot that the member begins to install may be fuzzy.
-    pub(crate) fn note_received(&mut self, is_fuzzy: bool) {
-        self.fuzzy = is_fuzzy.then_some(Fuzzy::Incomplete);
+    pub(crate) const fn note_fuzzy(&mut self, is_fuzzy: bool) {
+        self.is_fuzzy = is_fuzzy;
     }
 
-    /// Call this when the member begins to serve at `zxid`. If nothing has followed the snapshot, it is exact.
-    pub(crate) fn replace_fuzzy(&mut self, zxid: Zxid) {
-        self.fuzzy = self.fuzzy.filter(|_| zxid > self.newest).map(|_| Fuzzy::Replacing);
-        if self.fuzzy.is_some() {
+    /// Call this when the member begins to serve. Only then does it have all transactions that the snapshot may show.
+    pub(crate) fn replace_fuzzy(&mut self) {
+        if self.is_fuzzy {
             self.request();
         }
     }
 
-    pub(crate) const fn awaits_exact(&self) -> bool {
-        self.fuzzy.is_some()
+    /// Whether a snapshot at `zxid` would only repeat the newest one.
+    pub(super) fn has_exact(&self, zxid: Zxid) -> bool {
+        self.newest == zxid && !self.is_fuzzy
     }
 
     pub(crate) const fn is_running(&self) -> bool {
@@ -167,6 +155,7 @@ impl Snapshots {
     /// Records the zxid of the last snapshot, and its size in bytes.
     pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
         (self.newest, self.has_failed_install) = (zxid, false);
+        self.is_fuzzy = false;
         self.trigger.written(len);
     }
 

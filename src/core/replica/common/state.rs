@@ -429,7 +429,7 @@ impl Common {
 
     /// Takes a snapshot without waiting for the next write, unless one is running or nothing has changed since the last.
     pub(crate) fn snapshot_now(&mut self) {
-        if self.snapshots.newest() != self.pipeline.view().zxid() {
+        if !self.snapshots.has_exact(self.pipeline.view().zxid()) {
             self.snapshots.request();
             self.open.submit_even_if_empty();
         }

@@ -98,8 +98,7 @@ impl Context<'_> {
         *self.backoff = Backoff::default();
         self.carryover.note_serving();
         *self.abstention = Abstention::default();
-        let zxid = self.common.pipeline().view().zxid();
-        self.common.snapshots_mut().replace_fuzzy(zxid);
+        self.common.snapshots_mut().replace_fuzzy();
         let Some(kept) = self.kept.take() else {
             self.common.publish_head();
             self.common.announce(serving_state);

@@ -90,6 +90,7 @@ pub fn snapshot(
         sessions: sessions.len() as u64,
         acls: lists.len() as u64,
         znodes: view.node_count() as u64,
+        is_fuzzy: true,
     };
     show(SnapshotItem::Header { info, log_id: 0 });
     for (session, timeout_ms) in sessions {

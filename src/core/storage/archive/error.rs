@@ -62,6 +62,9 @@ pub enum ArchiveError {
     /// Like `Unproven`, but both end at this zxid, as in an idle ensemble that was imported. The next write will tell.
     #[error("the archive ends at {0} like this server's data, but only a later write can prove that they are the same")]
     AwaitsWrite(Zxid),
+    /// The server has only an Apache leader's snapshot.
+    #[error("this member has only an Apache leader's snapshot, which may have effects of later writes")]
+    Fuzzy,
     /// Two members could overwrite each other's objects.
     #[error("the store ignores conditional writes, so two members could overwrite each other's objects")]
     Unconditional,
@@ -95,6 +98,7 @@ impl ArchiveError {
             Self::Foreign => "the archive belongs to another ensemble",
             Self::Unproven(_) => "the archive may belong to another ensemble",
             Self::AwaitsWrite(_) => "the archive cannot be checked before the next write",
+            Self::Fuzzy => "the server has no exact snapshot yet",
             Self::Unconditional => "the store ignores conditional writes",
         }
     }
@@ -126,6 +130,9 @@ impl ArchiveError {
                  `zoo-server backup create ZOO_CFG --new-timeline` once"
             }
             Self::AwaitsWrite(_) => "open any session, for example with `zoo-server shell ls /`",
+            Self::Fuzzy => {
+                "run this again after the member has logged \"snapshot written\"; it begins a snapshot when it begins to serve"
+            }
             Self::Unconditional => "use a store that supports them, or a directory; on Google Cloud, use gs://",
         }
     }

@@ -189,17 +189,23 @@ impl<'a> Local<'a> {
         Ok((Stamp { zxid, time }, None))
     }
 
-    /// The newest committed snapshot up to `last` that belongs to this log. The empty tree counts as one.
+    /// The newest committed and exact snapshot up to `last` that belongs to this log. The empty tree counts as one.
     pub(super) fn newest_snapshot(&mut self, last: Zxid) -> Result<Option<Zxid>, StorageError> {
         let mut zxids: Vec<_> = self.snapshots.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).collect();
         zxids.retain(|&zxid| zxid <= last.min(self.committed.zxid));
         zxids.sort_unstable();
         for zxid in zxids.into_iter().rev() {
-            if SnapshotReader::log_of(self.snapshots, &snapshot_name(zxid), zxid)? == Some(self.log_id) {
+            let header = SnapshotReader::header(self.snapshots, &snapshot_name(zxid), zxid)?;
+            if header.is_some_and(|(log_id, info)| log_id == self.log_id && !info.is_fuzzy) {
                 return Ok(Some(zxid));
             }
         }
         Ok((self.reach == Zxid::ZERO).then_some(Zxid::ZERO))
+    }
+
+    /// Whether the log begins with an Apache leader's snapshot, and the server has yet to write one of its own.
+    pub(super) fn is_only_fuzzy(&mut self) -> Result<bool, StorageError> {
+        Ok(SnapshotReader::is_fuzzy(self.snapshots, self.reach)? && self.newest_snapshot(Zxid::MAX)?.is_none())
     }
 
     /// The newest committed snapshot from which the log continues.

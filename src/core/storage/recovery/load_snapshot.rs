@@ -29,6 +29,7 @@ pub(super) struct Start {
     pub(super) log_id: Option<u64>,
     /// The size of the snapshot file.
     pub(super) len: u64,
+    pub(super) is_fuzzy: bool,
 }
 
 /// Loads the snapshot in the file `name`. If `log_id` is given, the snapshot must belong to that log.
@@ -50,9 +51,9 @@ pub(super) fn load_snapshot(
         }),
         _ => load_frames(disk, &mut reader, options, &mut |read| progress(Progress::Snapshot { zxid, read, len })),
     };
-    let log_id = reader.log_id();
+    let (log_id, is_fuzzy) = (reader.log_id(), reader.info().is_fuzzy);
     reader.close(disk);
-    result.map(|(tree, sessions)| Start { tree, sessions, zxid, log_id, len })
+    result.map(|(tree, sessions)| Start { tree, sessions, zxid, log_id, len, is_fuzzy })
 }
 
 fn load_frames(

@@ -63,6 +63,8 @@ pub struct Recovered {
     pub snapshot: Option<Zxid>,
     /// The size of that snapshot's file, or 0 if there was no snapshot.
     pub snapshot_len: u64,
+    /// Whether that snapshot is fuzzy. No digests were compared then.
+    pub is_fuzzy: bool,
     /// The errors of newer snapshots that were skipped because they are damaged. Their changes were replayed from the
     /// log instead.
     pub skipped: Vec<StorageError>,
@@ -99,6 +101,7 @@ pub fn recover(
     let Chosen { start, mut skipped, damaged } = load_newest_valid(disk, &index, &snapshots, options, progress)?;
     let (snapshot, snapshot_len) = (start.log_id.is_some().then_some(start.zxid), start.len);
     let mut applied = Applied::new(start.tree, start.sessions);
+    applied.compares_from = if start.is_fuzzy { Zxid::MAX } else { Zxid::ZERO };
     restore_recent_changes(disk, &index, &mut applied.tree);
     let (mut tail, repairs) = replay_log(disk, &index, start.zxid, options, &mut applied, progress)?;
     if let Some(newest) = newest
@@ -130,6 +133,7 @@ pub fn recover(
         log: UnrepairedLog { tail, repairs, snapshots, epochs: epoch_repair },
         snapshot,
         snapshot_len,
+        is_fuzzy: start.is_fuzzy,
         skipped,
         transactions,
         transaction_bytes,
@@ -332,7 +336,13 @@ fn load_newest_valid(
     if let Some(damage) = skipped.first().filter(|_| !whole) {
         return Err(damage.clone());
     }
-    let start =
-        Start { tree: Tree::new(options.tree), sessions: BTreeMap::new(), zxid: Zxid::ZERO, log_id: None, len: 0 };
+    let start = Start {
+        tree: Tree::new(options.tree),
+        sessions: BTreeMap::new(),
+        zxid: Zxid::ZERO,
+        log_id: None,
+        len: 0,
+        is_fuzzy: false,
+    };
     Ok(Chosen { start, skipped, damaged })
 }

@@ -27,7 +27,8 @@
 //!
 //! ```text
 //!      0    4  format version
-//!      4    4  version of the digest
+//!      4    2  flags: 1 fuzzy
+//!      6    2  version of the digest
 //!      8    8  sessions
 //!     16    8  access control lists
 //!     24    8  znodes
@@ -74,6 +75,8 @@ pub mod field {
 }
 
 const INFO_LEN: usize = 48;
+/// The flag, in the word that it shares with the version of the digest.
+const FUZZY: u32 = 1 << 16;
 /// The maximum frame length that a reader accepts, in bytes. Even the largest record that a server allows fits into
 /// such a frame.
 pub const FRAME_LEN_MAX: usize = 1 << 30;
@@ -149,6 +152,9 @@ pub struct SnapshotInfo {
     pub acls: u64,
     /// Number of znodes.
     pub znodes: u64,
+    /// Whether the tree came from an Apache leader, and may have effects of later transactions. A replay of the whole log
+    /// gives the right tree, but the states on the way and their digests may be wrong.
+    pub is_fuzzy: bool,
 }
 
 /// Encodes the frames of a snapshot in order.
@@ -200,7 +206,7 @@ impl SnapshotWriter {
     fn info_payload(&self) -> [u8; INFO_LEN] {
         let mut payload = [0; INFO_LEN];
         put_u32(&mut payload, 0, FORMAT_VERSION);
-        put_u32(&mut payload, 4, self.info.digest_version);
+        put_u32(&mut payload, 4, self.info.digest_version | if self.info.is_fuzzy { FUZZY } else { 0 });
         put_u64(&mut payload, 8, self.info.sessions);
         put_u64(&mut payload, 16, self.info.acls);
         put_u64(&mut payload, 24, self.info.znodes);
@@ -372,7 +378,8 @@ impl SnapshotValidator {
         }
         let info = SnapshotInfo {
             zxid: self.zxid,
-            digest_version: get_u32(payload, 4),
+            digest_version: get_u32(payload, 4) & !FUZZY,
+            is_fuzzy: get_u32(payload, 4) & FUZZY != 0,
             sessions: get_u64(payload, 8),
             acls: get_u64(payload, 16),
             znodes: get_u64(payload, 24),

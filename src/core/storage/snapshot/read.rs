@@ -84,11 +84,28 @@ impl SnapshotReader {
 
     /// The log id of a snapshot file, or `None` if its header is corrupted or the file has just been purged.
     pub(crate) fn log_of(disk: &mut dyn Disk, name: &str, zxid: Zxid) -> Result<Option<u64>, StorageError> {
+        Ok(Self::header(disk, name, zxid)?.map(|(log_id, _)| log_id))
+    }
+
+    /// Whether the snapshot `zxid` is there, and [is fuzzy](SnapshotInfo::is_fuzzy).
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn is_fuzzy(disk: &mut dyn Disk, zxid: Zxid) -> Result<bool, StorageError> {
+        Ok(Self::header(disk, &snapshot_name(zxid), zxid)?.is_some_and(|(_, info)| info.is_fuzzy))
+    }
+
+    /// Like [`Self::log_of`], with the rest of the header.
+    pub(crate) fn header(
+        disk: &mut dyn Disk,
+        name: &str,
+        zxid: Zxid,
+    ) -> Result<Option<(u64, SnapshotInfo)>, StorageError> {
         match Self::open_named(disk, name, zxid) {
             Ok(reader) => {
-                let log_id = reader.log_id();
+                let header = reader.log_id().map(|log_id| (log_id, reader.info()));
                 reader.close(disk);
-                Ok(log_id)
+                Ok(header)
             }
             Err(StorageError::Disk(error)) if !matches!(error, DiskError::NotFound { .. }) => Err(error.into()),
             Err(_) => Ok(None),

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::log::LogIndex;
+use zoo_core::storage::snapshot::SnapshotReader;
 use zoo_core::storage::{StorageError, dump, later, recovery};
 use zoo_core::tree::Tree;
 use zoo_runtime::datadir::has_data;
@@ -71,7 +72,7 @@ pub(super) struct Files {
 }
 
 impl Files {
-    /// The oldest state from which the log continues.
+    /// The oldest exact state from which the log continues.
     pub(super) fn oldest_tree(&mut self) -> Result<Tree, StorageError> {
         if self.reach == Zxid::ZERO {
             return Ok(Tree::new(common::tree_options()));
@@ -80,6 +81,9 @@ impl Files {
             (self.apart.as_mut().unwrap_or(&mut self.log), common::recovery_options(common::tree_options()));
         let mut found = Err(missing("a snapshot", "the log continues from none in this folder"));
         for zxid in dump::snapshots(snapshots)?.into_iter().filter(|zxid| *zxid >= self.reach) {
+            if SnapshotReader::is_fuzzy(snapshots, zxid)? {
+                continue;
+            }
             found = recovery::load(snapshots, zxid, &options, &mut common::progress());
             if found.is_ok() {
                 break;

@@ -626,8 +626,7 @@ impl Following {
             self.digests = Digests::Excused;
         }
         let is_foreign = self.digests == Digests::Excused || self.zab.relation() == Some(Relation::Unverified);
-        cx.common.snapshots_mut().note_received(self.zab.has_apache_leader());
-        rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign);
+        rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign, self.zab.has_apache_leader());
         Ok(())
     }
 

@@ -305,6 +305,11 @@ impl Archiver {
             return self.check_without_data(store, has_served, now).map(Ok);
         };
         let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
+        if local.is_only_fuzzy()? {
+            self.wants_snapshot = true;
+            let can_wait = matches!(self.options.mode, Mode::Continuous { .. });
+            return if can_wait { Ok(Ok(())) } else { Err(ArchiveError::Fuzzy) };
+        }
         if self.failed_reads >= FAILED_READS_MAX {
             // Give up the log before the newest snapshot. If the damage is after it, only a new snapshot helps.
             local.reach = local.reach.max(local.newest_snapshot(Zxid::MAX)?.unwrap_or_default());

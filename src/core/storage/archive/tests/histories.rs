@@ -2,6 +2,8 @@
 
 use super::*;
 use crate::ids::Epoch;
+use crate::storage::apache::import::install_state;
+use crate::storage::image::ImageSource;
 use crate::storage::timeline::{Limits, Plan, Replaced, State, install};
 
 /// A server on a copy of these files, an hour after `original`.
@@ -237,4 +239,37 @@ fn a_clock_that_was_ahead_does_not_make_an_abandoned_timeline_a_rival() {
     member.assert_restores_newest(&store);
     let time = original.states[&Zxid(60)].0;
     assert_eq!(restore(&store, None, Target::Time(time)).err(), Some(ArchiveError::Ambiguous(1, 2)));
+}
+
+/// A member that has installed the state of `leader` as a fuzzy snapshot.
+fn joined_apache(leader: &Server) -> Server {
+    let recover = |disk: &SimDisk| recovery::recover(&mut disk.clone(), &single_threaded(), &mut |_| {}).unwrap();
+    let mut disk = SimDisk::new(1);
+    let source = ImageSource::new(recover(&leader.disk).tree.create_version(), Vec::new()).fuzzy(true);
+    let empty = recover(&disk).log;
+    install_state(&mut disk, source, &empty, log_options(), [2, 3], &mut || {}).unwrap().unwrap();
+    assert!(recover(&disk).is_fuzzy);
+    Server::over(disk, 3, leader.now().0)
+}
+
+#[test]
+fn a_fuzzy_snapshot_is_never_archived() {
+    let mut leader = Server::standalone(1);
+    leader.write(10);
+    for later_writes in [0, 5] {
+        let (store, mut member) = (MemoryStore::default(), joined_apache(&leader));
+        member.write(later_writes);
+        member.restart(Mode::Once, false);
+        assert_eq!(member.try_round(&store), Err(ArchiveError::Fuzzy));
+        member.restart(FOREVER, false);
+        member.round(&store);
+        assert!(member.archiver.take_snapshot_request() && !member.is_complete() && store.objects().is_empty());
+
+        member.snapshot();
+        let exact = member.last();
+        member.write(3);
+        (0..5).for_each(|_| member.round(&store));
+        member.assert_restores_newest(&store);
+        assert_eq!(member.archiver.status().first_snapshot.map(|first| first.zxid), Some(exact));
+    }
 }
