@@ -294,7 +294,7 @@ def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, victim):
         member.spawn()
         if victim:
             # The leader dies before the member has the later writes. The member dies before its own snapshot.
-            line = "installed snapshot" if victim == 3 else "synchronized with the leader"
+            line = "installed snapshot" if victim == 3 else "synchronized_by="
             wait_for(line, lambda: line in member.log(), every=0.001)
             ensemble.kill(victim)
             ensemble[victim].spawn()
