@@ -179,6 +179,9 @@ def with_full_disk(ensemble, load, identity):
     if ended():
         ensemble.kill(identity)
         ensemble.spawn([identity])
+    # A follower may still serve, and only then leave to take the leader's snapshot.
+    missed = ensemble.zxid(ensemble.wait_leader(but=[None]))
+    ensemble.wait(f"server {identity} catches up", lambda: ensemble.zxid(identity) >= missed)
     ensemble.wait_settled()
     load.progress()
 

@@ -35,7 +35,8 @@ def with_long_ephemerals(server, megabytes):
 def test_listings_of_too_many_ephemerals(start_server):
     """Paths fill a third of 1 GiB: `dump`, getChildren and getEphemerals are refused, and the console shows a page."""
     server = limited_server(start_server)
-    owner = with_long_ephemerals(server, 320)
+    # A list of 320 MB still fits when no snapshot holds memory.
+    owner = with_long_ephemerals(server, 350)
     assert REFUSED in server.four_letters("dump")
     assert fetch(server, "/commands/dump").status == 503
     for op, body in (
