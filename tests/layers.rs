@@ -33,6 +33,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("shard", 5),
     ("client", 5),
     ("datadir", 5),
+    ("text_file", 5),
     ("monitor", 6),
     ("server", 7),
     ("http", 8),

@@ -9,3 +9,4 @@ pub mod config;
 pub mod http;
 pub mod shell;
 pub mod store;
+mod text_file;

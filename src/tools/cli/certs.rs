@@ -21,6 +21,7 @@ use super::EXIT_FAILED;
 use super::failure::Failure;
 use crate::common::logging::{print_error, print_text};
 use crate::common::units::parse_duration;
+use crate::text_file::{self, Charset};
 
 const DAY: Duration = Duration::from_hours(24);
 const CA_DAYS: u32 = 3650;
@@ -93,7 +94,8 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
 fn write_all(args: &CertsArgs) -> Result<()> {
     owner::create_folders(&args.out)?;
     let (issuer, name) = authority(&args.out)?;
-    let trusted = fs::read_to_string(args.out.join("ca.pem")).map_err(|error| format!("ca.pem: {error}"))?;
+    let trusted =
+        text_file::read(&args.out.join("ca.pem"), Charset::Utf8).map_err(|error| format!("ca.pem: {error}"))?;
     let members: Vec<Vec<_>> = args.members.iter().map(|names| names.split(',').map(str::to_owned).collect()).collect();
     members.iter().try_for_each(|names| check_is_ours(&args.out.join(&names[0]), &name))?;
     let earlier = issued(&args.out, &name);
@@ -129,8 +131,10 @@ fn check_is_ours(folder: &Path, authority: &str) -> Result<()> {
 }
 
 fn issued_in(file: &Path, authority: &str) -> impl Iterator<Item = Certificate> {
-    let all = CertificateDer::pem_file_iter(file).into_iter().flatten().flatten();
-    all.flat_map(|der| Certificate::parse(&der))
+    let text = text_file::read(file, Charset::Latin1).unwrap_or_default();
+    let all: Vec<_> = CertificateDer::pem_slice_iter(text.as_bytes()).flatten().collect();
+    all.into_iter()
+        .flat_map(|der| Certificate::parse(&der))
         .filter(move |it| it.issuer_text().is_ok_and(|issuer| issuer == authority))
 }
 
@@ -181,7 +185,7 @@ fn lines_for(installed: &str) -> String {
 /// Prints the lines for zoo.cfg. Also saves them, unless the operator has a file of that name.
 fn write_lines(args: &CertsArgs) -> Result<()> {
     let (file, out) = (args.out.join("zoo.cfg"), args.out.display());
-    let text = fs::read_to_string(&file).unwrap_or_default();
+    let text = text_file::read(&file, Charset::Utf8).unwrap_or_default();
     let folder = text.rsplit_once('=').and_then(|(_, path)| path.strip_suffix("/ca.pem\n"));
     let earlier = folder.filter(|folder| text == lines_for(folder));
     let chosen = args.install_dir.as_ref().map(|folder| folder.display().to_string());
@@ -204,7 +208,7 @@ fn write_lines(args: &CertsArgs) -> Result<()> {
 fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
     let (key_file, certificate_file) = (folder.join("ca.key"), folder.join("ca.pem"));
     let is_new = !certificate_file.try_exists()?;
-    let key = match fs::read_to_string(&key_file) {
+    let key = match text_file::read(&key_file, Charset::Utf8) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| format!("ca.key: {error}"))?,
         Err(error) if is_new && error.kind() == io::ErrorKind::NotFound => KeyPair::generate()?,
         Err(error) => return Err(format!("ca.key: {error}; put the CA's key back, because it must sign").into()),

@@ -4,17 +4,16 @@
 //! of password keys would not be enough. A secret can also be in a comment, under a misspelled key, on a line of its
 //! own, or in a line that a stray backslash has joined to another.
 
-use std::fs;
 use std::path::Path;
 
 use super::key::Key;
 use super::keys::{self, Effect};
 use super::notices::NoticeKind;
 use super::properties::{self, Entry};
-use super::properties_file::BYTE_ORDER_MARK;
 use super::secret::MASK;
 use super::settings::{Settings, canonical};
 use crate::http::options::CommandOptions;
+use crate::text_file::{self, Charset};
 
 /// How much of a setting may be shown.
 enum Shown {
@@ -25,8 +24,8 @@ enum Shown {
 
 /// Gives the admin commands the text of zoo.cfg, and the settings from all sources except unknown keys.
 pub(super) fn disclose(file: Option<&Path>, settings: &Settings, commands: &mut CommandOptions) {
-    let bytes = file.and_then(|file| fs::read(file).ok()).unwrap_or_default();
-    commands.initial_configuration = masked(bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&bytes));
+    let text = file.and_then(|file| text_file::read(file, Charset::Latin1).ok()).unwrap_or_default();
+    commands.initial_configuration = masked(&text);
     for (key, setting) in settings.iter() {
         let value = match shown(key, &setting.value) {
             Shown::Nothing => continue,
@@ -58,9 +57,8 @@ fn shown(name: &str, value: &str) -> Shown {
 
 /// Returns the text of a properties file with its secrets masked. Line numbers are preserved. Comments are reduced to
 /// `#`.
-fn masked(bytes: &[u8]) -> String {
-    let entries = properties::parse(bytes).unwrap_or_default();
-    let text: String = bytes.iter().copied().map(char::from).collect();
+fn masked(text: &str) -> String {
+    let entries = properties::parse(text).unwrap_or_default();
     let mut out = String::new();
     for (line, number) in text.replace("\r\n", "\n").split_terminator(['\n', '\r']).zip(1..) {
         match entries.iter().find(|entry| (entry.line..=entry.last_line).contains(&number)) {
@@ -88,7 +86,7 @@ mod tests {
     #[test]
     fn harmless_lines_are_unchanged() {
         let text = "tickTime = 2000\n\n  zookeeper.skipACL:yes\nserver.1=a:1:2;2181\nauthProvider.sasl=a.B\n";
-        assert_eq!(masked(text.as_bytes()), text);
+        assert_eq!(masked(text), text);
     }
 
     #[test]
@@ -109,7 +107,7 @@ mod tests {
             ("dataDir=/dssl.keyStore.password=hunter2", "dataDir=********\n"),
             ("my.token=hunter2\ngroupKey=hunter2\nserver.key=hunter2", "# ********\n# ********\n# ********\n"),
         ] {
-            assert_eq!(masked(text.as_bytes()), expected, "{text:?}");
+            assert_eq!(masked(text), expected, "{text:?}");
         }
     }
 }

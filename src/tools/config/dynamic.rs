@@ -50,6 +50,7 @@ use zoo_runtime::server::options::ConfigStore;
 
 use super::error::Location;
 use super::properties::{self, escaped};
+use crate::text_file::{self, Charset};
 
 /// Where reconfigurations save the membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -161,7 +162,7 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
 
 /// The list that zoo.cfg had when this dynamic file was written. `None` if the file does not say, as with Apache's.
 pub(super) fn recorded_list(file: &Path) -> Option<Membership> {
-    let text = fs::read_to_string(file).ok()?;
+    let text = read(file).ok()?;
     let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
     Membership::parse_text(&lines.join("\n")).ok().filter(|_| !lines.is_empty())
 }
@@ -169,7 +170,7 @@ pub(super) fn recorded_list(file: &Path) -> Option<Membership> {
 /// The content of a dynamic file: `text`, followed by the comments that [`recorded_list`] reads.
 fn with_list(text: &str, in_zoo_cfg: Option<&Membership>) -> Vec<u8> {
     let list = in_zoo_cfg.map(Membership::to_text).unwrap_or_default();
-    list.lines().fold(text.to_owned(), |text, line| text + "\n" + IN_ZOO_CFG + line).into_bytes()
+    text_file::encode(&list.lines().fold(text.to_owned(), |text, line| text + "\n" + IN_ZOO_CFG + line))
 }
 
 /// Records the current list in the files in `dataDir` from which the server has started. The operator may have changed
@@ -177,7 +178,7 @@ fn with_list(text: &str, in_zoo_cfg: Option<&Membership>) -> Vec<u8> {
 pub(super) fn record_list(in_data_dir: &Path, version: i64, in_zoo_cfg: &Membership) -> Result<(), String> {
     for file in [next_file(in_data_dir), committed_file(in_data_dir, version)] {
         if recorded_list(&file).is_some_and(|list| list.to_text() != in_zoo_cfg.to_text()) {
-            let text = fs::read_to_string(&file).map_err(|error| format!("{}: {error}", file.display()))?;
+            let text = read(&file)?;
             let lines: Vec<&str> = text.lines().filter(|line| !line.starts_with(IN_ZOO_CFG)).collect();
             write(&file, &with_list(&lines.join("\n"), Some(in_zoo_cfg)))?;
         }
@@ -188,8 +189,7 @@ pub(super) fn record_list(in_data_dir: &Path, version: i64, in_zoo_cfg: &Members
 /// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
 /// The file has such a comment (`# not a member:`) only while this server is not part of the configuration.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
-    let bytes = fs::read(file).ok()?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = read(file).ok()?;
     let (key, value) = text.lines().find_map(|line| line.strip_prefix(NOT_A_MEMBER))?.split_once('=')?;
     Some((key.to_owned(), value.to_owned()))
 }
@@ -258,7 +258,7 @@ impl DynamicFiles {
             if !is_zoo_cfg {
                 return write(&file, &with_list(&text, in_zoo_cfg.as_ref()));
             }
-            write(&file, text.as_bytes())?;
+            write(&file, &text_file::encode(&text))?;
             point_to(static_file, &file, is_member.then_some(&*own), self.has_wildcard)
         })?;
         if unchanged.is_none() {
@@ -357,13 +357,13 @@ fn point_to(static_file: &Path, dynamic: &Path, own: Option<&Member>, has_wildca
         secure_client: own.is_some_and(|member| member.secure_client.is_some()),
     };
     let place = Location::File(static_file.to_owned());
-    let mut bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
-    if has_wildcard && !natural_lines(&bytes).iter().any(|line| line.trim_ascii() == LISTEN_ON_ALL.as_bytes()) {
-        bytes.extend(format!("\n# This server's server.N line had a wildcard address.\n{LISTEN_ON_ALL}\n").bytes());
+    let mut text = read(static_file)?;
+    if has_wildcard && !natural_lines(&text).iter().any(|line| line.trim_ascii() == LISTEN_ON_ALL) {
+        text.push_str(&format!("\n# This server's server.N line had a wildcard address.\n{LISTEN_ON_ALL}\n"));
     }
     let dynamic = fs::canonicalize(dynamic).map_err(|error| format!("{}: {error}", dynamic.display()))?;
-    let edited = edit_static(&bytes, &dynamic, erase).map_err(|error| format!("{place}: {error}"))?;
-    write(static_file, &edited)
+    let edited = edit_static(&text, &dynamic, erase).map_err(|error| format!("{place}: {error}"))?;
+    write(static_file, &text_file::encode(&edited))
 }
 
 /// The client port lines to remove from zoo.cfg, because the dynamic configuration replaces them.
@@ -383,49 +383,48 @@ impl Erase {
 }
 
 /// Returns the contents of zoo.cfg with the member lines removed and the path of the dynamic file added.
-fn edit_static(bytes: &[u8], dynamic: &Path, erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
-    let mut edited = without_members(bytes, erase)?;
-    edited.extend_from_slice(format!("dynamicConfigFile={}\n", escaped(&dynamic.to_string_lossy())).as_bytes());
+fn edit_static(text: &str, dynamic: &Path, erase: Erase) -> Result<String, properties::MalformedEscape> {
+    let mut edited = without_members(text, erase)?;
+    edited.push_str(&format!("dynamicConfigFile={}\n", escaped(&dynamic.to_string_lossy())));
     Ok(edited)
 }
 
 /// Replaces the member lines of zoo.cfg. Keeps all other lines.
 pub(super) fn list_in_static(static_file: &Path, membership: &Membership) -> Result<(), String> {
     let place = Location::File(static_file.to_owned());
-    let bytes = fs::read(static_file).map_err(|error| format!("{place}: cannot be read: {error}"))?;
     let erase = Erase { client: false, secure_client: false };
-    let mut edited = without_members(&bytes, erase).map_err(|error| format!("{place}: {error}"))?;
-    edited.extend_from_slice(format!("{}\n", lines_of(membership, false)).as_bytes());
-    write(static_file, &edited)
+    let mut edited = without_members(&read(static_file)?, erase).map_err(|error| format!("{place}: {error}"))?;
+    edited.push_str(&format!("{}\n", lines_of(membership, false)));
+    write(static_file, &text_file::encode(&edited))
 }
 
 /// Returns the contents of zoo.cfg without the member lines. The last line is complete.
-fn without_members(bytes: &[u8], erase: Erase) -> Result<Vec<u8>, properties::MalformedEscape> {
-    let mut lines = natural_lines(bytes);
-    for entry in properties::parse(bytes)? {
+fn without_members(text: &str, erase: Erase) -> Result<String, properties::MalformedEscape> {
+    let mut lines = natural_lines(text);
+    for entry in properties::parse(text)? {
         if erase.erases(entry.key.trim()) {
             for line in lines.iter_mut().take(entry.last_line).skip(entry.line - 1) {
-                *line = &[];
+                *line = "";
             }
         }
     }
     let mut edited = lines.concat();
-    if !edited.is_empty() && !edited.ends_with(b"\n") && !edited.ends_with(b"\r") {
-        edited.push(b'\n');
+    if !edited.is_empty() && !edited.ends_with(['\n', '\r']) {
+        edited.push('\n');
     }
     Ok(edited)
 }
 
 /// Splits a file into lines, keeping the line endings.
-fn natural_lines(mut bytes: &[u8]) -> Vec<&[u8]> {
+fn natural_lines(mut text: &str) -> Vec<&str> {
     let mut lines = Vec::new();
-    while let Some(end) = bytes.iter().position(|&byte| byte == b'\n' || byte == b'\r') {
-        let len = end + if bytes[end..].starts_with(b"\r\n") { 2 } else { 1 };
-        lines.push(&bytes[..len]);
-        bytes = &bytes[len..];
+    while let Some(end) = text.find(['\n', '\r']) {
+        let len = end + if text[end..].starts_with("\r\n") { 2 } else { 1 };
+        lines.push(&text[..len]);
+        text = &text[len..];
     }
-    if !bytes.is_empty() {
-        lines.push(bytes);
+    if !text.is_empty() {
+        lines.push(text);
     }
     lines
 }
@@ -438,6 +437,10 @@ fn lines_of(membership: &Membership, with_version: bool) -> String {
         text.lines().filter(|line| with_version || !line.starts_with("version=")).map(escaped).collect();
     lines.sort_unstable();
     lines.join("\n")
+}
+
+fn read(file: &Path) -> Result<String, String> {
+    text_file::read(file, Charset::Latin1).map_err(|error| format!("{}: cannot be read: {error}", file.display()))
 }
 
 /// Replaces a file atomically and durably. Preserves symbolic links and permissions.

@@ -13,6 +13,8 @@ use std::collections::BTreeMap;
 
 use thiserror::Error;
 
+use crate::text_file;
+
 /// One login module of a section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LoginModule {
@@ -22,7 +24,7 @@ pub(super) struct LoginModule {
     pub(super) options: BTreeMap<String, String>,
 }
 
-/// A syntax error and its line.
+/// A syntax error and its line. It quotes no word that may be a password.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{problem}")]
 pub(super) struct JaasError {
@@ -30,6 +32,8 @@ pub(super) struct JaasError {
     pub(super) line: usize,
     problem: String,
 }
+
+const NOT_UTF_8: &str = "this line is not valid UTF-8";
 
 /// Looks up a system property, which a value names as `${name}`.
 type Properties<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -51,7 +55,7 @@ pub(super) fn parse(text: &str, properties: Properties<'_>) -> Result<BTreeMap<S
             let flag = words.word(flag, "required, requisite, sufficient or optional")?;
             if !["required", "requisite", "sufficient", "optional"].iter().any(|known| flag.eq_ignore_ascii_case(known))
             {
-                return Err(words.error(format!("\"{flag}\" is neither required, requisite, sufficient nor optional")));
+                return Err(words.error("expected required, requisite, sufficient or optional after the login module"));
             }
             modules.push(LoginModule { class, options: options(&mut words, properties)? });
         }
@@ -117,6 +121,7 @@ impl Words<'_> {
 
     fn word(&self, token: Token, wanted: &str) -> Result<String, JaasError> {
         match token {
+            Token::Word(word) if word.contains(char::REPLACEMENT_CHARACTER) => Err(self.error(NOT_UTF_8)),
             Token::Word(word) => Ok(word),
             Token::Symbol(symbol) => Err(self.error(format!("expected {wanted}, found \"{symbol}\""))),
         }
@@ -134,8 +139,12 @@ impl Words<'_> {
         self.skip_blanks()?;
         let Some(first) = self.rest.chars().next() else { return Ok(None) };
         let is_word = |letter: char| letter.is_ascii_alphanumeric() || letter > '\u{a0}' || "_-$*.".contains(letter);
-        if is_word(first) {
-            let len = self.rest.find(|letter| !is_word(letter)).unwrap_or(self.rest.len());
+        let len = self.rest.find(|letter| !is_word(letter)).unwrap_or(self.rest.len());
+        // Java would take typographic quotes for a part of the password.
+        if let Some(slip) = text_file::slip(&self.rest[..len.max(first.len_utf8())]) {
+            return Err(self.error(format!("found {slip} outside of plain quotes")));
+        }
+        if len > 0 {
             let (word, rest) = self.rest.split_at(len);
             self.rest = rest;
             return Ok(Some(Token::Word(word.to_owned())));
@@ -266,11 +275,13 @@ mod tests {
     fn errors_include_the_line_number() {
         for (text, line, problem) in [
             ("Server {\n M required\n a=\"x\n\";};", 3, "unterminated string"),
-            ("Server {\n M needed a=b;};", 2, "\"needed\" is neither"),
+            ("Server {\n M needed a=b;};", 2, "expected required, requisite"),
             ("Server {\n M required a=b;}\n", 3, "expected \";\", found the end of the file"),
             ("Server {\n M required a b;};", 2, "expected \"=\", found a word"),
             ("Server {\n M required a=;};", 2, "expected the value of an option, found \";\""),
             ("Server { M required", 1, "expected an option or ;, found the end"),
+            ("A { M required\n a=\u{201c}x\u{201d}; };", 2, "found a typographic quote"),
+            ("// \u{fffd}\nA { M required a=\"\u{fffd}\"; };", 2, NOT_UTF_8),
             ("/* open", 1, "unterminated comment"),
             ("= {", 1, "expected the name of a section, found \"=\""),
             ("A { M required; };\nA { M required; };", 2, "duplicate section A"),

@@ -160,7 +160,8 @@ fn read_source(
                     kind: NoticeKind::Adjusted,
                     key: "encoding".to_owned(),
                     place: Some(Location::File(path.clone())),
-                    text: "non-ASCII characters are read as ISO-8859-1, as in Java; use \\uXXXX to be unambiguous"
+                    text: "without a byte order mark, non-ASCII characters are read as ISO-8859-1, as in Java; use \
+                           \\uXXXX to be unambiguous"
                         .to_owned(),
                 });
             }

@@ -1,16 +1,17 @@
 //! The server id, from the file `myid` in `dataDir`.
 
+use std::io;
 use std::path::Path;
-use std::{fs, io};
 
 use super::error::{ConfigError, ErrorKind, Location};
+use crate::text_file::{self, Charset};
 
 /// Reads the server id from the first line of `myid`. Returns `None` if the file is missing, because a standalone
 /// server does not need it.
 pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
     let path = data_dir.join("myid");
-    let text = match fs::read(&path) {
-        Ok(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+    let text = match text_file::read(&path, Charset::Utf8) {
+        Ok(text) => text,
         // Treat these errors as a missing `myid`. If `dataDir` is not a folder, the start reports that later.
         Err(error)
             if matches!(
@@ -24,16 +25,17 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
             return Err(ConfigError::new(
                 ErrorKind::Unreadable,
                 format!("cannot be read: {error}"),
-                "let the server's user read it",
+                "use a text file that the server's user can read",
             )
             .at(Some(Location::File(path))));
         }
     };
     let line = text.lines().next().unwrap_or_default().trim();
     line.parse().map(Some).map_err(|_| {
+        let cause = text_file::slip(line).map(|slip| format!(", because it has {slip}")).unwrap_or_default();
         ConfigError::new(
             ErrorKind::Value,
-            format!("\"{line}\" is not a server id"),
+            format!("\"{line}\" is not a server id{cause}"),
             "the file must contain only the N of this server's server.N line",
         )
         .at(Some(Location::File(path)))
@@ -42,6 +44,8 @@ pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     #[test]

@@ -5,11 +5,12 @@
 //! continues the entry on the next line. The leading whitespace of that next line is dropped.
 //!
 //! A leading `#` or `!` starts a comment. A trailing backslash does not continue a comment on the next line. `\t`,
-//! `\n`, `\r`, `\f` and `\uXXXX` are escapes, and any other escaped character stands for itself. The encoding is
-//! ISO-8859-1. These rules come from `java.util.Properties.load(InputStream)`, which ZooKeeper's `QuorumPeerConfig`
-//! calls.
+//! `\n`, `\r`, `\f` and `\uXXXX` are escapes, and any other escaped character stands for itself. These rules come
+//! from `java.util.Properties.load`, which ZooKeeper's `QuorumPeerConfig` calls.
 
 use thiserror::Error;
+
+use crate::text_file;
 
 /// One `key=value` entry of a properties file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,6 +23,8 @@ pub struct Entry {
     pub line: usize,
     /// The number of the physical line on which the entry ends.
     pub last_line: usize,
+    /// A typographic character in the key or around the value, unless it is written as an escape.
+    pub slip: Option<&'static str>,
 }
 
 /// A malformed `\u` escape. This is the only syntax error that a properties file can have.
@@ -33,9 +36,9 @@ pub struct MalformedEscape {
 }
 
 /// Returns all entries in file order. A repeated key yields several entries, whereas Java keeps only the last one.
-pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
+pub fn parse(text: &str) -> Result<Vec<Entry>, MalformedEscape> {
     let mut entries = Vec::new();
-    let mut lines = LogicalLines { bytes, position: 0, line: 1, last_line: 1 };
+    let mut lines = LogicalLines { text, position: 0, line: 1, last_line: 1 };
     while let Some((text, line)) = lines.next_line() {
         let last_line = lines.last_line;
         let (key, value) = split(&text);
@@ -45,13 +48,14 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<Entry>, MalformedEscape> {
             value: unescape(value).ok_or_else(malformed)?,
             line,
             last_line,
+            slip: text_file::slip(key).or_else(|| text_file::slip_around(value.trim_ascii_end())),
         });
     }
     Ok(entries)
 }
 
 struct LogicalLines<'a> {
-    bytes: &'a [u8],
+    text: &'a str,
     position: usize,
     line: usize,
     /// The number of the physical line that was read last.
@@ -61,106 +65,88 @@ struct LogicalLines<'a> {
 impl<'a> LogicalLines<'a> {
     /// Returns the next line that is neither blank nor a comment, with its continuation lines joined. Also returns the
     /// number of the line where it begins.
-    fn next_line(&mut self) -> Option<(Vec<u8>, usize)> {
-        let mut text = Vec::new();
+    fn next_line(&mut self) -> Option<(String, usize)> {
+        let mut text = String::new();
         let mut begin = self.line;
         loop {
             let (natural, ended) = self.natural_line()?;
             self.last_line = self.line - usize::from(ended);
-            let natural = trim_start(natural);
+            let natural = natural.trim_start_matches(BLANKS);
             // Skip blank lines and comments until the logical line has some text. As in Java, they are also skipped
             // after a first line that contains only `\`.
             if text.is_empty() {
                 begin = self.line - usize::from(ended);
-                if natural.is_empty() || natural[0] == b'#' || natural[0] == b'!' {
+                if natural.is_empty() || natural.starts_with(['#', '!']) {
                     continue;
                 }
             }
-            let backslashes = natural.iter().rev().take_while(|&&byte| byte == b'\\').count();
+            let backslashes = natural.bytes().rev().take_while(|&byte| byte == b'\\').count();
             if backslashes % 2 == 0 {
-                text.extend_from_slice(natural);
+                text.push_str(natural);
                 return Some((text, begin));
             }
-            text.extend_from_slice(&natural[..natural.len() - 1]);
-            if self.position == self.bytes.len() {
+            text.push_str(&natural[..natural.len() - 1]);
+            if self.position == self.text.len() {
                 // The file ends with a line continuation. If the last line holds only the backslash, match Java:
                 // produce no entry if the file ends in `\r\n`, and an empty entry otherwise.
-                return (!text.is_empty() || !self.bytes.ends_with(b"\r\n")).then_some((text, begin));
+                return (!text.is_empty() || !self.text.ends_with("\r\n")).then_some((text, begin));
             }
         }
     }
 
-    /// Returns the bytes up to the next `\n`, `\r` or `\r\n`, and whether a line ending was found. Returns `None` at
+    /// Returns the text up to the next `\n`, `\r` or `\r\n`, and whether a line ending was found. Returns `None` at
     /// the end of the file.
-    fn natural_line(&mut self) -> Option<(&'a [u8], bool)> {
-        if self.position == self.bytes.len() {
+    fn natural_line(&mut self) -> Option<(&'a str, bool)> {
+        if self.position == self.text.len() {
             return None;
         }
-        let rest = &self.bytes[self.position..];
-        let Some(end) = rest.iter().position(|&byte| byte == b'\n' || byte == b'\r') else {
-            self.position = self.bytes.len();
+        let rest = &self.text[self.position..];
+        let Some(end) = rest.find(['\n', '\r']) else {
+            self.position = self.text.len();
             return Some((rest, false));
         };
-        self.position += end + if rest[end..].starts_with(b"\r\n") { 2 } else { 1 };
+        self.position += end + if rest[end..].starts_with("\r\n") { 2 } else { 1 };
         self.line += 1;
         Some((&rest[..end], true))
     }
 }
 
-fn is_blank(byte: u8) -> bool {
-    matches!(byte, b' ' | b'\t' | b'\x0c')
-}
+const BLANKS: [char; 3] = [' ', '\t', '\x0c'];
 
-fn trim_start(text: &[u8]) -> &[u8] {
-    let blanks = text.iter().take_while(|&&byte| is_blank(byte)).count();
-    &text[blanks..]
-}
-
-fn split(text: &[u8]) -> (&[u8], &[u8]) {
+fn split(text: &str) -> (&str, &str) {
     let mut escaped = false;
-    let key_len = text
-        .iter()
-        .position(|&byte| {
-            let ends = !escaped && (byte == b'=' || byte == b':' || is_blank(byte));
-            escaped = byte == b'\\' && !escaped;
-            ends
-        })
-        .unwrap_or(text.len());
-    let (key, rest) = text.split_at(key_len);
-    let mut value = trim_start(rest);
-    if let [b'=' | b':', after @ ..] = value {
-        value = trim_start(after);
-    }
-    (key, value)
+    let ends_key = |letter| {
+        let ends = !escaped && (letter == '=' || letter == ':' || BLANKS.contains(&letter));
+        escaped = letter == '\\' && !escaped;
+        ends
+    };
+    let (key, rest) = text.split_at(text.find(ends_key).unwrap_or(text.len()));
+    let value = rest.trim_start_matches(BLANKS);
+    (key, value.strip_prefix(['=', ':']).unwrap_or(value).trim_start_matches(BLANKS))
 }
 
-/// Decodes ISO-8859-1 bytes and their escapes. Returns `None` for a malformed `\u`. Escaped surrogates pair up as in
-/// Java. A lone surrogate becomes the replacement character, because a Rust string cannot hold it.
-fn unescape(text: &[u8]) -> Option<String> {
+/// Decodes the escapes. Returns `None` for a malformed `\u`. Escaped surrogates pair up as in Java. A lone surrogate
+/// becomes the replacement character, because a Rust string cannot hold it.
+fn unescape(text: &str) -> Option<String> {
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
-    let mut bytes = text.iter();
-    while let Some(&byte) = bytes.next() {
-        if byte != b'\\' {
-            units.push(u16::from(byte));
-            continue;
-        }
-        match bytes.next() {
-            None => {}
-            Some(b'u') => {
-                let digits = bytes.as_slice().get(..4)?;
-                let mut unit = 0;
-                for &digit in digits {
-                    unit = unit << 4 | u16::try_from(char::from(digit).to_digit(16)?).ok()?;
+    let mut letters = text.chars();
+    while let Some(mut letter) = letters.next() {
+        if letter == '\\' {
+            letter = match letters.next() {
+                None => break,
+                Some('u') => {
+                    let unit = (0..4).try_fold(0, |unit, _| Some(unit << 4 | letters.next()?.to_digit(16)?))?;
+                    units.push(u16::try_from(unit).ok()?);
+                    continue;
                 }
-                units.push(unit);
-                bytes = bytes.as_slice()[4..].iter();
-            }
-            Some(b't') => units.push(u16::from(b'\t')),
-            Some(b'n') => units.push(u16::from(b'\n')),
-            Some(b'r') => units.push(u16::from(b'\r')),
-            Some(b'f') => units.push(0x0c),
-            Some(&other) => units.push(u16::from(other)),
+                Some('t') => '\t',
+                Some('n') => '\n',
+                Some('r') => '\r',
+                Some('f') => '\x0c',
+                Some(other) => other,
+            };
         }
+        units.extend_from_slice(letter.encode_utf16(&mut [0; 2]));
     }
     Some(String::from_utf16_lossy(&units))
 }
@@ -184,7 +170,7 @@ mod tests {
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
-        parse(text.as_bytes()).unwrap().into_iter().map(|entry| (entry.key, entry.value)).collect()
+        parse(text).unwrap().into_iter().map(|entry| (entry.key, entry.value)).collect()
     }
 
     fn pair(text: &str) -> (String, String) {
@@ -237,18 +223,20 @@ mod tests {
         assert_eq!(pair(r"a=\t\n\r\f\q\\"), own("a", "\t\n\r\x0cq\\"));
         assert_eq!(pair(r"a=\u0041\u00e4\u20AC"), own("a", "Aä€"));
         assert_eq!(pair(r"a=\ud83d\ude00"), own("a", "\u{1f600}"));
-        assert_eq!(parse(b"ok=1\n\nx=\\u12g4").unwrap_err(), MalformedEscape { line: 3 });
-        assert_eq!(parse(b"x=\\u12").unwrap_err(), MalformedEscape { line: 1 });
+        assert_eq!(parse("ok=1\n\nx=\\u12g4").unwrap_err(), MalformedEscape { line: 3 });
+        assert_eq!(parse("x=\\u12").unwrap_err(), MalformedEscape { line: 1 });
     }
 
     #[test]
-    fn bytes_are_latin_1() {
-        assert_eq!(parse(b"a=\xe4").unwrap()[0].value, "\u{e4}");
+    fn only_an_unescaped_slip_counts() {
+        let entries = parse("a\u{a0}=1\nb=\u{201c}1\u{201d} \nc=\\u201c\nd=it\u{2019}s\n# \u{201c}").unwrap();
+        let slips: Vec<_> = entries.iter().map(|entry| entry.slip).collect();
+        assert_eq!(slips, [Some("a no-break space"), Some("a typographic quote"), None, None]);
     }
 
     #[test]
     fn lines_are_numbered_where_they_begin() {
-        let entries = parse(b"# c\n\na=1\\\n  2\\\n  3\nb=4\r\n\rc=5").unwrap();
+        let entries = parse("# c\n\na=1\\\n  2\\\n  3\nb=4\r\n\rc=5").unwrap();
         assert_eq!(entries.iter().map(|entry| entry.line).collect::<Vec<_>>(), [3, 6, 8]);
     }
 }

@@ -19,6 +19,7 @@ use super::jaas::{self, LoginModule};
 use super::key::{declare, key};
 use super::notices::NoticeKind;
 use super::settings::{Setting, Settings};
+use crate::text_file::{self, Charset};
 
 declare! {
     JAAS_FILE = key("java.security.auth.login.config").access().bare_flag();
@@ -226,11 +227,11 @@ impl Jaas {
         // Java allows a `file:` URL, and a leading `=`, which means "use only this file".
         let path = setting.value.trim_start_matches('=');
         let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
-        let bytes = fs::read(&path).map_err(|error| {
+        let text = text_file::read(&path, Charset::Utf8Lossy).map_err(|error| {
             let problem = format!("{} cannot be read: {error}", path.display());
-            setting.refuse(problem, "use a file that the server's user can read")
+            setting.refuse(problem, "use a text file that the server's user can read")
         })?;
-        let sections = jaas::parse(&String::from_utf8_lossy(&bytes), &|name| settings.property(name));
+        let sections = jaas::parse(&text, &|name| settings.property(name));
         let sections = sections.map_err(|error| {
             let place = Location::Line { file: path.clone(), line: error.line };
             ConfigError::new(ErrorKind::Syntax, error.to_string(), "use the syntax of JAAS login configuration files")

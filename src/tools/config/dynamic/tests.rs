@@ -42,18 +42,17 @@ fn files(cfg: &Path, data_dir: &Path, first: &Membership) -> DynamicFiles {
 #[test]
 fn rewrite_moves_membership_out_of_zoo_cfg_and_keeps_other_lines() {
     let all = Erase { client: true, secure_client: true };
-    let edited = edit_static(CFG.as_bytes(), Path::new("/etc/zoo.cfg.dynamic.5"), all).unwrap();
+    let edited = edit_static(CFG, Path::new("/etc/zoo.cfg.dynamic.5"), all).unwrap();
     assert_eq!(
-        String::from_utf8(edited.clone()).unwrap(),
+        edited,
         "# the ensemble\ntickTime=2000\r\n# kept\nserver.principal=x\ninitLimit=5\n\
          dynamicConfigFile=/etc/zoo.cfg.dynamic.5\n"
     );
     // A second edit changes only the path.
     let again = edit_static(&edited, Path::new("/etc/ä\\zoo.cfg.dynamic.6"), all).unwrap();
-    let again = String::from_utf8(again).unwrap();
     assert!(again.ends_with("initLimit=5\ndynamicConfigFile=/etc/\\u00e4\\\\zoo.cfg.dynamic.6\n"), "{again}");
     let none = Erase { client: false, secure_client: false };
-    let edited = String::from_utf8(edit_static(CFG.as_bytes(), Path::new("/d"), none).unwrap()).unwrap();
+    let edited = edit_static(CFG, Path::new("/d"), none).unwrap();
     assert!(edited.contains("clientPort=2181\n") && edited.contains("secureClientPort"), "{edited}");
 }
 

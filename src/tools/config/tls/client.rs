@@ -4,7 +4,6 @@
 //! flags (`CLIENT_JVMFLAGS`, `JVMFLAGS`), the `-client-configuration` file and the command line. A later source in this
 //! list overrides an earlier one.
 
-use std::fs;
 use std::path::Path;
 
 use zoo_runtime::tls::{Connector, HostNames, Keys, TlsError};
@@ -14,8 +13,9 @@ use super::store::system_trust;
 use super::stores::{self, Purpose};
 use super::{CLIENT, StoreSettings, protocols, suites};
 use crate::config::key::{Key, key};
+use crate::config::properties_file::read_properties;
 use crate::config::settings::{Setting, Settings};
-use crate::config::{ConfigError, ErrorKind, Location, properties};
+use crate::config::{ConfigError, Location};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
 /// only the certificate. Apache ZooKeeper has no such setting.
@@ -84,16 +84,7 @@ pub(in crate::config) fn read(source: ClientSource<'_>) -> Result<Settings, Conf
         }
     }
     if let Some(file) = source.file {
-        let bytes = fs::read(file).map_err(|error| {
-            let advice = "use a file with settings such as zookeeper.client.secure=true";
-            ConfigError::new(ErrorKind::Unreadable, format!("the file cannot be read: {error}"), advice)
-                .at(Some(Location::File(file.to_owned())))
-        })?;
-        let entries = properties::parse(&bytes).map_err(|error| {
-            let place = Location::Line { file: file.to_owned(), line: error.line };
-            ConfigError::new(ErrorKind::Syntax, error.to_string(), "write \\\\ for a backslash").at(Some(place))
-        })?;
-        for entry in entries {
+        for entry in read_properties(file)?.0 {
             settings.add(&entry.key, &entry.value, Location::Line { file: file.to_owned(), line: entry.line });
         }
     }
@@ -155,6 +146,8 @@ fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setti
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn store(name: &str) -> String {

@@ -87,7 +87,8 @@ fn load_first(request: &Request, revocation: &Revocation) -> Result<[u8; 32], St
     for url in &request.urls {
         let loaded = fetch(url).and_then(|bytes| {
             // Java reads both PEM and DER.
-            let list = CertificateRevocationListDer::from_pem_slice(&bytes).unwrap_or_else(|_| bytes.into());
+            let text = stores::pem_text(&bytes).unwrap_or_default();
+            let list = CertificateRevocationListDer::from_pem_slice(text.as_bytes()).unwrap_or_else(|_| bytes.into());
             revocation.provide(request, &list, UnixTime::now()).map(|()| Sha256::digest(&list))
         });
         match loaded {

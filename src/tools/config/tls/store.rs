@@ -1,15 +1,15 @@
 //! The settings that locate and unlock a key store or trust store.
 
-use std::fs;
 use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
 
-use super::stores::{self, Purpose, Store, StoreType};
+use super::stores::{self, Purpose, Store, StoreError, StoreType};
 use crate::config::error::ConfigError;
 use crate::config::key::Key;
 use crate::config::notices::NoticeKind;
 use crate::config::settings::{Setting, Settings};
+use crate::text_file::{self, Charset};
 
 /// The files that hold the system's trusted certificates on Debian, Red Hat, SUSE and Alpine.
 const SYSTEM_TRUST: [&str; 4] = [
@@ -84,7 +84,11 @@ impl StoreSettings {
             })?;
         let password = self.password()?;
         stores::read(Path::new(&location.value), kind, &password, purpose).map_err(|error| {
-            location.refuse(format!("{}: {error}", location.value), "fix the store, or use another one")
+            let advice = match (&error, text_file::slip(&password)) {
+                (StoreError::Password, Some(slip)) => format!("check the password, which has {slip}"),
+                _ => "fix the store, or use another one".to_owned(),
+            };
+            location.refuse(format!("{}: {error}", location.value), advice)
         })
     }
 
@@ -94,11 +98,11 @@ impl StoreSettings {
         let Some(path) = &self.password_path else {
             return Ok(self.password.as_ref().map(|setting| setting.value.clone()).unwrap_or_default());
         };
-        let text = fs::read_to_string(&path.value).map_err(|error| {
+        let text = text_file::read(Path::new(&path.value), Charset::Utf8).map_err(|error| {
             // The operator may have written the password itself.
             let file = if path.value.starts_with('/') { &path.value } else { "the file" };
             path.refuse(format!("{file} cannot be read: {error}"), "use a file that contains only the password")
         })?;
-        Ok(text.strip_suffix('\n').unwrap_or(&text).to_owned())
+        Ok(text.strip_suffix("\r\n").or_else(|| text.strip_suffix('\n')).unwrap_or(&text).to_owned())
     }
 }

@@ -17,6 +17,8 @@ use thiserror::Error;
 use zoo_runtime::tls::Identity;
 use zoo_runtime::tls::der::DerError;
 
+use crate::text_file::{self, Charset};
+
 /// Maximum size of a store file.
 const BYTES_MAX: u64 = 16 << 20;
 
@@ -62,6 +64,8 @@ pub(super) enum StoreError {
     Magic,
     #[error("it is damaged: {0}")]
     Malformed(&'static str),
+    #[error("it is damaged by {0}")]
+    Slip(&'static str),
     #[error(transparent)]
     Der(#[from] DerError),
     #[error("it is encrypted with {0}, which is not supported")]
@@ -106,8 +110,13 @@ pub(super) fn read(path: &Path, kind: StoreType, password: &str, purpose: Purpos
 
 /// Reads a key store of two PEM files: the certificates are in the first one, the private key is in either.
 pub(super) fn read_pem_pair([certificates, key]: [&Path; 2], password: &str) -> Result<Store, StoreError> {
-    let both = [bytes(certificates)?, bytes(key)?].join(&b'\n');
+    let both = [pem_text(&bytes(certificates)?)?, pem_text(&bytes(key)?)?].join("\n");
     pem::decode(&both, password, Purpose::Keys)
+}
+
+/// PEM is ASCII, but any bytes may stand between its sections.
+pub(super) fn pem_text(bytes: &[u8]) -> std::io::Result<String> {
+    text_file::decode(bytes, Charset::Latin1)
 }
 
 /// Reads a file of a bounded size.
@@ -120,7 +129,7 @@ pub(super) fn bytes(path: &Path) -> Result<Vec<u8>, StoreError> {
 
 fn decode(bytes: &[u8], kind: StoreType, password: &str, purpose: Purpose) -> Result<Store, StoreError> {
     match kind {
-        StoreType::Pem => pem::decode(bytes, password, purpose),
+        StoreType::Pem => pem::decode(&pem_text(bytes)?, password, purpose),
         StoreType::Jks | StoreType::Pkcs12 if jks::is_one(bytes) => jks::decode(bytes, password, purpose),
         StoreType::Jks | StoreType::Pkcs12 if bytes.first() == Some(&0x30) => pkcs12::decode(bytes, password, purpose),
         StoreType::Jks | StoreType::Pkcs12 => Err(StoreError::Magic),

@@ -7,12 +7,16 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs1KeyDer, Priva
 use zoo_runtime::tls::Identity;
 
 use super::{Purpose, Store, StoreError, pbe};
+use crate::text_file;
 
-pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<Store, StoreError> {
-    let text = String::from_utf8_lossy(bytes);
+pub(super) fn decode(text: &str, password: &str, purpose: Purpose) -> Result<Store, StoreError> {
+    // Such a section would count as a comment.
+    if let Some(slip) = text.lines().filter(|line| is_damaged_boundary(line)).find_map(text_file::slip) {
+        return Err(StoreError::Slip(slip));
+    }
     let mut key = None;
     let mut certificates = Vec::new();
-    for section in sections(&text) {
+    for section in sections(text) {
         let (label, bytes) = section?;
         match label {
             "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE" => {
@@ -37,6 +41,14 @@ pub(super) fn decode(bytes: &[u8], password: &str, purpose: Purpose) -> Result<S
     })
 }
 
+/// Whether only a person would take `line` for the beginning or the end of a section.
+fn is_damaged_boundary(line: &str) -> bool {
+    // Joining files puts their byte order marks before such lines, which does no harm.
+    let is_intact = line.split_once("-----").is_some_and(|(_, rest)| rest.is_ascii() && rest.contains("-----"));
+    let words = line.trim_start_matches(|letter: char| !letter.is_ascii_alphanumeric() && letter != '#');
+    !is_intact && (words.starts_with("BEGIN") || words.starts_with("END"))
+}
+
 /// Returns the label and the decoded bytes of each `BEGIN`/`END` section in a PEM file.
 fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreError>> {
     let mut rest = text;
@@ -59,7 +71,7 @@ fn sections(text: &str) -> impl Iterator<Item = Result<(&str, Vec<u8>), StoreErr
         let digits: String = body.split_whitespace().collect();
         Some(match STANDARD.decode(digits) {
             Ok(bytes) => Ok((label, bytes)),
-            Err(_) => Err(StoreError::Malformed("invalid base64")),
+            Err(_) => Err(text_file::slip(body).map_or(StoreError::Malformed("invalid base64"), StoreError::Slip)),
         })
     })
 }
