@@ -6,16 +6,18 @@
 use std::collections::BTreeMap;
 
 use zoo_core::ids::Zxid;
+use zoo_core::tree::RecentChanges;
 use zoo_core::wire::watch_event::EventType;
 
 use crate::ledger::Ledger;
 use crate::plan::{Plan, Sabotage};
 
-/// The servers' memory for recent changes. Half of the runs have the feature, and half of those outgrow its memory.
+/// The servers' memory for recent changes. Half of the runs have the default, a quarter outgrow it, and the rest have none.
 pub fn recent_bytes_max(plan: &Plan) -> Option<usize> {
+    let default = Some(RecentChanges::BYTES_MAX);
     match plan.sabotage {
-        Some(_) => None,
-        None => [None, Some(1 << 20), None, Some(4 << 10)][(plan.seed / 2 % 4) as usize],
+        Some(Sabotage::ForgottenChanges) => None,
+        _ => [default, None, default, Some(4 << 10)][(plan.seed / 2 % 4) as usize],
     }
 }
 

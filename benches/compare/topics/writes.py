@@ -38,8 +38,8 @@ def with_tls(run):
     return Authority(run.folder()).keys()
 
 
-def with_catch_up(_):
-    return {"zoo.watchCatchUp": "true"}
+def without_catch_up(_):
+    return {"zoo.watchCatchUp": "false"}
 
 
 def snapshots(run):
@@ -70,11 +70,11 @@ def tls(run):
 
 
 def catch_up(run):
-    """Peak writes to a million znodes with zoo.watchCatchUp."""
-    keys, setups = run.size(1_000_000, 10_000), [default, with_catch_up]
+    """Peak writes to a million znodes, against zoo.watchCatchUp=false."""
+    keys, setups = run.size(1_000_000, 10_000), [without_catch_up, default]
     (rate, *_), (listed, *_) = run.medians(lambda run, setup: pipelined_writes(run, 1, setup, 15, "--keys", keys), setups, 6)
     yield row("writes", listed, "/s")
-    yield row("against the default", 100 * listed / rate, "%", at_least=97)
+    yield row("against no catch-up", 100 * listed / rate, "%", at_least=97)
 
 
 def lone_write(run):

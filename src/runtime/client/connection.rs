@@ -184,6 +184,8 @@ impl Connection<'_> {
         state.timeout = timeout;
         state.unreachable.clear();
         let first = take_first_frames(&mut state);
+        // A read that this causes waits for the writer, and so it follows the restored watches.
+        state.watches.report_reconnect(&self.shared.servers);
         drop(state);
         writer.insert(Writer::new(self.stream.writing_half())).send(&first);
         drop(writer);

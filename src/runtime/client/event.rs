@@ -19,7 +19,7 @@ pub enum Event {
 #[derive(Clone, PartialEq, Eq, Debug)]
 #[non_exhaustive]
 pub struct WatchEvent {
-    /// The type of the change.
+    /// The type of the change. [`EventType::None`] tells a persistent watch of a reconnect.
     pub kind: EventType,
     /// The znode's path, relative to the chroot.
     pub path: String,
@@ -62,6 +62,8 @@ impl ConnectionState {
 /// A watch survives reconnects. It ends when it is removed, when the session ends, or after its event if it is a
 /// one-shot watch. Events queue up without a limit until they are received. Dropping this handle discards them, but the
 /// server keeps the watch until [`Client::remove_watches`](super::Client::remove_watches).
+///
+/// A [persistent watch](super::Client::watch) also gets an event for each reconnect.
 #[derive(Debug)]
 pub struct Watch(flume::Receiver<WatchEvent>);
 

@@ -12,6 +12,7 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::request::SetWatchesRequest;
 use zoo_core::wire::watch_event::EventType;
 
+use super::connect_string::ConnectString;
 use super::event::{Watch, WatchEvent};
 
 /// Maximum bytes of paths in one `setWatches2`, so that it stays far below `jute.maxbuffer` (ZOOKEEPER-706).
@@ -130,20 +131,25 @@ impl Watches {
             EventType::NodeChildrenChanged => &[WatchKind::Child],
             _ => return,
         };
-        let deliver = |senders: Option<&Vec<Sender<WatchEvent>>>| {
-            for sender in senders.into_iter().flatten() {
-                // Ignore a failed send: the caller may have dropped its `Watch`.
-                let _ = sender.send(event.clone());
-            }
-        };
         for kind in one_shot {
-            deliver(self.tables[*kind as usize].remove(path).as_ref());
+            deliver(self.tables[*kind as usize].remove(path).as_ref(), event);
         }
-        deliver(self.tables[WatchKind::Persistent as usize].get(path));
+        deliver(self.tables[WatchKind::Persistent as usize].get(path), event);
         // Recursive watches get no NodeChildrenChanged. They get the child's own NodeCreated or NodeDeleted.
         if event.kind != EventType::NodeChildrenChanged {
             for ancestor in std::iter::successors(Some(path), |path| parent(path)) {
-                deliver(self.tables[WatchKind::PersistentRecursive as usize].get(ancestor));
+                deliver(self.tables[WatchKind::PersistentRecursive as usize].get(ancestor), event);
+            }
+        }
+    }
+
+    /// Tells the persistent watches of a reconnect, because they may have missed changes. A restored one-shot watch fires
+    /// by itself if its znode has changed.
+    pub(super) fn report_reconnect(&self, servers: &ConnectString) {
+        for kind in [WatchKind::Persistent, WatchKind::PersistentRecursive] {
+            for (path, senders) in &self.tables[kind as usize] {
+                let path = servers.client_path(path).to_owned();
+                deliver(Some(senders), &WatchEvent { kind: EventType::None, path, zxid: None });
             }
         }
     }
@@ -198,6 +204,13 @@ impl Watches {
             }
         }
         requests
+    }
+}
+
+fn deliver(senders: Option<&Vec<Sender<WatchEvent>>>, event: &WatchEvent) {
+    for sender in senders.into_iter().flatten() {
+        // Ignore a failed send: the caller may have dropped its `Watch`.
+        let _ = sender.send(event.clone());
     }
 }
 

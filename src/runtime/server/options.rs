@@ -140,7 +140,12 @@ impl Options {
             io: Choice::Auto,
             storage: storage::engine::Options::default(),
             sync_warning: SYNC_WARNING,
-            tree: tree::Options { hash_seed, owners: pipeline.owners(), ..tree::Options::default() },
+            tree: tree::Options {
+                hash_seed,
+                owners: pipeline.owners(),
+                recent_bytes_max: Some(tree::RecentChanges::BYTES_MAX),
+                ..tree::Options::default()
+            },
             pipeline,
             ensemble: None,
             audit: None,

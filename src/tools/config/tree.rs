@@ -16,8 +16,8 @@ declare! {
     CLOSE_SESSION_TXN = key("closeSessionTxn.enabled").or("true");
     CONTAINER_INTERVAL = key("znode.container.checkIntervalMs").or("60000").bare_flag();
     CONTAINER_RATE = key("znode.container.maxPerMinute").or("10000").bare_flag();
-    CONTAINER_UNUSED = key("znode.container.maxNeverUsedIntervalMs").or("300000").bare_flag();
-    WATCH_CATCH_UP = key("zoo.watchCatchUp").or("false");
+    CONTAINER_UNUSED = key("znode.container.maxNeverUsedIntervalMs").or("0").bare_flag();
+    WATCH_CATCH_UP = key("zoo.watchCatchUp").or("true");
 }
 
 pub(super) fn read(

@@ -9,8 +9,6 @@ import os
 import re
 from collections import Counter
 
-import pytest
-
 from tests.system.applications.driver import MARKS
 from tests.system.applications.driver.site import JAVA, Site
 from tests.system.applications.driver.trial import kind_of
@@ -48,8 +46,8 @@ def short(test):
 
 
 class Suite:
-    def __init__(self, site, data_folder, note_repeat, options):
-        self.site, self.note_repeat, self.options = site, note_repeat, options
+    def __init__(self, site, data_folder, note_repeat):
+        self.site, self.note_repeat = site, note_repeat
         self.flags = [QUIET, f"-Djava.io.tmpdir={data_folder}"]
         self.faults = []
         self.jars = maven.class_path(*JARS, without=["ch.qos.logback:*"])
@@ -68,7 +66,7 @@ class Suite:
 
     def run(self, kind, tests):
         """Maps each test to its last outcome."""
-        command = [zoo_binary(), "run", *self.options] if kind == "zoo" else self.apache_command()
+        command = [zoo_binary(), "run"] if kind == "zoo" else self.apache_command()
         outcomes = dict.fromkeys(tests, "failed")
         for attempt in range(1, TRIES + 1):
             left, done = [test for test in tests if outcomes[test] == "failed"], 0
@@ -104,25 +102,20 @@ class Suite:
                 yield name, running.pop(name)
 
 
-@pytest.mark.parametrize(
-    ("options", "part", "passed_min"),
-    [([], "", PASSED_MIN), (["-Dzoo.watchCatchUp=true"], r"\.recipes\.(cache|watch)\.", 70)],
-    ids=["all", "caches_that_catch_up"],
-)
-def test_curator(cleanup, tmp_path, mount, note_repeat, options, part, passed_min):
+def test_curator(cleanup, tmp_path, mount, note_repeat):
     print(f"\nthe logs are in {tmp_path}", flush=True)
     data_folder = mount("tmpfs", 4000)  # the tests do not wait for a member whose disk is busy
     site = Site(tmp_path)
     cleanup.callback(site.close)
-    suite = Suite(site, data_folder, note_repeat, options)
+    suite = Suite(site, data_folder, note_repeat)
     chosen = os.environ.get("ZOO_CURATOR_TESTS", "")
     kind = "apache" if os.environ.get("ZOO_TEST_KINDS") == "A" else "zoo"
     tests = [test for test in suite.tests if re.search(chosen, test)]
     assert tests, "no test matches ZOO_CURATOR_TESTS"
-    outcomes = suite.run(kind, [test for test in tests if re.search(part, test)])
+    outcomes = suite.run(kind, tests)
     assert not suite.faults
     if kind == "zoo" and (failed := [test for test, outcome in outcomes.items() if outcome == "failed"]):
         worse = {short(test) for test, outcome in suite.run("apache", failed).items() if outcome != "failed"}
         print(f"{len(failed) - len(worse)} fail on both servers, and {len(worse)} only on ours: {sorted(worse)}")
         assert not worse - DIFFERENCES.keys()
-    assert Counter(outcomes.values())["passed"] >= (min(1, len(outcomes)) if chosen else passed_min)
+    assert Counter(outcomes.values())["passed"] >= (min(1, len(outcomes)) if chosen else PASSED_MIN)

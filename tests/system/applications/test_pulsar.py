@@ -37,8 +37,6 @@ BROKER = {
 
 
 class Pulsar(Application):
-    config = {"zoo.watchCatchUp": "true"}
-
     def install(self):
         jars = f"org.apache.pulsar:pulsar-broker:{VERSION}", "org.slf4j:slf4j-simple:2.0.13"
         self.jars = maven.class_path(*jars, boms=[f"org.apache.pulsar:pulsar:{VERSION}"], without=["*:log4j-slf4j2-impl"])

@@ -11,7 +11,7 @@ pytestmark = pytest.mark.full
 
 class CatchingUp(Standalone):
     def keys(self):
-        return {"zoo.watchCatchUp": "true", "zoo.memory": "1024m"}
+        return {"zoo.memory": "1024m"}
 
 
 @pytest.fixture

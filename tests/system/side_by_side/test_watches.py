@@ -325,7 +325,7 @@ def test_set_watches_shapes(w):
 
 
 def test_set_watches2_catches_up(w):
-    """Restored persistent watches do not fire for missed changes."""
+    """Restored one-shot watches fire for missed changes. Only our server does that for persistent ones too."""
     a = w.top()
     for name in ("p", "r", "x"):
         a.create(w.path(name))

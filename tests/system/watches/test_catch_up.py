@@ -1,4 +1,4 @@
-"""With zoo.watchCatchUp, a client that restores a persistent watch gets one true event for each path that has changed."""
+"""A client that restores a persistent watch gets one true event for each path that has changed."""
 
 import subprocess
 from contextlib import closing
@@ -32,7 +32,6 @@ from tests.system.lib.wait import wait_for
 
 pytestmark = pytest.mark.system
 
-KEY = {"zoo.watchCatchUp": "true"}
 CREATED, DELETED, CHANGED, CHILDREN = 1, 2, 3, 4
 EPHEMERAL, RECURSIVE_WATCHES = 1, 5
 SECRET = [(ALL, "digest", digest_id("alice:secret"))]
@@ -44,11 +43,6 @@ MISSED = [
     (CREATED, "/app/new"),
     (CREATED, "/app/new/child"),
 ]
-
-
-@pytest.fixture
-def server(start_server):
-    return start_server(config=KEY)
 
 
 def create(client, *paths, **options):
@@ -112,8 +106,8 @@ def wait_snapshot(server):
         wait_for("a snapshot is written", is_saved, every=0.001)
 
 
-def test_it_is_off_by_default(start_server):
-    server = start_server()
+def test_it_can_be_turned_off(start_server):
+    server = start_server(config={"zoo.watchCatchUp": "false"})
     assert restore(Client(server), miss_changes(server), recursive=["/app"], persistent=["/app/changed"]) == []
     assert INCOMPLETE not in server.log()
 
@@ -137,7 +131,7 @@ def test_a_watch_that_is_not_recursive(server):
 
 @pytest.mark.parametrize("has_snapshot", [False, True])
 def test_a_restart_forgets_nothing(start_server, has_snapshot):
-    server = start_server(config=KEY | ({"snapCount": 20} if has_snapshot else {}))
+    server = start_server(config={"snapCount": 20} if has_snapshot else {})
     seen = miss_changes(server)
     if has_snapshot:
         wait_snapshot(server)
@@ -150,7 +144,7 @@ def test_a_restart_forgets_nothing(start_server, has_snapshot):
 
 def test_every_kind_of_member(new_ensemble):
     """Each has missed the changes while it was stopped, or has restarted after them."""
-    ensemble = new_ensemble(["zoo"] * 4, observers=[4], config=KEY)
+    ensemble = new_ensemble(["zoo"] * 4, observers=[4])
     leader = ensemble.start()
     stopped = [4, leader % 3 + 1]
     Client(ensemble[leader]).end()
@@ -202,9 +196,24 @@ def test_a_later_acl_reveals_no_hidden_name(server):
     assert log_in(client).sync() == OK and client.events == [(CREATED, "/vault"), (CREATED, "/vault/token")]
 
 
+def test_the_past_reveals_no_name_below_a_closed_znode(server):
+    """The children are open, but a stranger could not have found them."""
+    writer, client = log_in(Client(server)), Client(server)
+    create(writer, "/app")
+    for parent in ("/app/kept", "/app/gone", "/app/replaced"):
+        create(writer, parent, acls=SECRET)
+        create(writer, f"{parent}/name", f"{parent}/name/deep")
+    delete(writer, *(f"/app/{parent}{rest}" for parent in ("gone", "replaced") for rest in ("/name/deep", "/name", "")))
+    create(writer, "/app/replaced")
+    assert restore(client, 0, recursive=["/app"]) == [(CREATED, "/app"), (CREATED, "/app/replaced")]
+    assert restore(Client(server), 0, recursive=["/app/kept/name"]) == [(CREATED, "/app/kept/name"), (CREATED, "/app/kept/name/deep")]
+    assert log_in(client).sync() == OK
+    assert {(CREATED, "/app/kept/name/deep"), (DELETED, "/app/gone/name"), (DELETED, "/app/replaced/name")} <= set(client.events)
+
+
 def test_a_deletion_whose_acl_is_forgotten_reveals_no_name(start_server):
     """The restarted server reads the deletions from before its snapshot, but not the much older creations."""
-    server = start_server(config=KEY | {"snapCount": 20, "zoo.memory": "256m"})
+    server = start_server(config={"snapCount": 20, "zoo.memory": "256m"})
     writer = log_in(Client(server))
     create(writer, "/app", "/app/open")
     create(writer, *(f"/app/{parent}{name}" for parent in ("kept", "opened", "replaced") for name in ("", "/name")), acls=SECRET)
@@ -238,7 +247,7 @@ def test_long_catch_ups_precede_newer_events(server):
 
 
 def test_a_gap_is_logged_and_counted(start_server):
-    server = start_server(config=KEY | {"zoo.memory": "256m"} | metrics_keys())
+    server = start_server(config={"zoo.memory": "256m"} | metrics_keys())
     writer, client = Client(server), Client(server)
     fill(writer, "/app", 10_000, name="{:0500}")
     # The stat answers for a single znode.

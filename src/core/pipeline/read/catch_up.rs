@@ -8,13 +8,15 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::mem;
 use std::sync::Arc;
+use std::{iter, mem};
+
+use smallvec::SmallVec;
 
 use super::{Answer, NO_ZXID, Outcome, Refusal};
 use crate::ids::Zxid;
 use crate::pipeline::acl::CheckCache;
-use crate::tree::{AclEntry, SharedStr, View, Znode, split_path};
+use crate::tree::{AclEntry, SharedStr, View, split_path};
 use crate::watch::{UncheckedWatch, WatchList};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
@@ -95,6 +97,9 @@ pub(super) struct CatchUp {
     /// Whether [`Self::is_unchanged`] was asked.
     is_inspected: bool,
     events: BTreeMap<Subject, EventType>,
+    /// The deleted znodes that were not readable for everybody, as far as the search has come. It runs backwards, so it
+    /// knows a deleted parent before it comes to the children.
+    deleted: BTreeMap<Box<str>, Arc<AclEntry>>,
     /// The memory of the watches, and of the events that are not encoded yet.
     bytes: usize,
     /// Why events may be missing.
@@ -115,6 +120,7 @@ impl CatchUp {
             searched: Some(0),
             is_inspected: false,
             events: BTreeMap::new(),
+            deleted: BTreeMap::new(),
             gap: None,
         }
     }
@@ -135,7 +141,7 @@ impl CatchUp {
             return self.resume(answer, usize::MAX, out);
         }
         self.searched = Some(0);
-        self.events = BTreeMap::new();
+        (self.events, self.deleted) = Default::default();
         self.bytes = bytes;
         None
     }
@@ -173,8 +179,7 @@ impl CatchUp {
         }
         self.examine(answer, path, None);
         let parent = answer.view.znode(path).filter(|_| list == WatchList::Persistent);
-        if parent.is_some_and(|znode| znode.persisted().pzxid > seen && self.is_news(answer, [answer.acl_of(znode); 2]))
-        {
+        if parent.is_some_and(|znode| znode.persisted().pzxid > seen && self.is_news(answer, &[answer.acl_of(znode)])) {
             self.add(EventType::NodeChildrenChanged, path);
         }
     }
@@ -195,7 +200,12 @@ impl CatchUp {
             work = work.saturating_sub(MATCH_WORK + change.path.len() / MATCH_WORK);
             if self.scope.covers(&change.path) {
                 self.examine(answer, &change.path, change.deleted.as_ref());
-                work = work.saturating_sub(EVENT_WORK + change.path.len());
+                if let Some(acl) = change.deleted.as_ref().filter(|acl| !acl.anyone.intersects(Perms::READ)) {
+                    let is_new = self.deleted.insert((*change.path).into(), acl.clone()).is_none();
+                    self.bytes += if is_new { EVENT_WORK + change.path.len() } else { 0 };
+                }
+                let looked_up = self.ancestors(&change.path).map(str::len).sum::<usize>();
+                work = work.saturating_sub(EVENT_WORK + change.path.len() + looked_up);
             }
             if work == 0 {
                 self.searched = Some(searched);
@@ -227,34 +237,38 @@ impl CatchUp {
     ///
     /// A znode that the client may not read counts as missing, as it does for a watch that was never interrupted.
     fn examine(&mut self, answer: &Answer<'_>, path: &str, deleted: Option<&Arc<AclEntry>>) {
-        let present = answer.view.znode(path).map(|znode| (znode.persisted(), self.guards(answer, path, znode)));
-        let (event, acls) = match (present.filter(|(_, acls)| may_read(answer, *acls)), deleted) {
-            (Some((stat, acls)), _) if stat.czxid > self.seen => (EventType::NodeCreated, acls),
-            (Some((stat, acls)), _) if stat.mzxid > self.seen => (EventType::NodeDataChanged, acls),
-            (None, Some(acl)) => (EventType::NodeDeleted, [acl; 2]),
+        let present = answer.view.znode(path).map(|znode| (znode.persisted(), answer.acl_of(znode)));
+        let (event, acl) = match (present.filter(|(_, acl)| may_read(answer, acl)), deleted) {
+            (Some((stat, acl)), _) if stat.czxid > self.seen => (EventType::NodeCreated, acl),
+            (Some((stat, acl)), _) if stat.mzxid > self.seen => (EventType::NodeDataChanged, acl),
+            (None, Some(acl)) => (EventType::NodeDeleted, acl),
             _ => return,
         };
-        if self.is_news(answer, acls) {
+        if self.is_news(answer, &self.guards(answer, path, acl)) {
             self.add(event, path);
         }
     }
 
-    /// The ACLs that must both allow an event for an existing znode.
+    /// The ACLs that must all allow an event: the znode's `own`, and those that a client needs to find its name.
     ///
-    /// If its ACL was ever replaced, the one at the time of the change may have hidden its name. So the client must know
-    /// that name already, or be allowed to list the parent.
-    fn guards<'a>(&self, answer: &Answer<'a>, path: &str, znode: &Znode) -> Guards<'a> {
-        let needs_parent = znode.persisted().aversion != 0 && !self.scope.names(path);
-        let parent = split_path(path).filter(|_| needs_parent).and_then(|(parent, _)| answer.find(parent));
-        [znode, parent.unwrap_or(znode)].map(|znode| answer.acl_of(znode))
+    /// A live event needs only the first. But any client can name an old zxid, and so ask for the names of the past.
+    fn guards<'g>(&'g self, answer: &Answer<'g>, path: &str, own: &'g Arc<AclEntry>) -> Guards<'g> {
+        let acls_of = |path: &str| [answer.view.znode(path).map(|znode| answer.acl_of(znode)), self.deleted.get(path)];
+        iter::once(own).chain(self.ancestors(path).flat_map(acls_of).flatten()).collect()
+    }
+
+    /// The znodes that a client must list to get from a path that it watches to `path`.
+    fn ancestors<'p>(&self, path: &'p str) -> impl Iterator<Item = &'p str> {
+        let parent = |path: &&'p str| split_path(path).filter(|_| !self.scope.names(path)).map(|(parent, _)| parent);
+        iter::successors(Some(path), parent).skip(1)
     }
 
     /// Whether the client may see an event with these ACLs, and could not before its login.
-    fn is_news(&self, answer: &Answer<'_>, acls: Guards<'_>) -> bool {
+    fn is_news(&self, answer: &Answer<'_>, acls: &[&Arc<AclEntry>]) -> bool {
         let could = |(ids, cache): &(Arc<[Id<'static>]>, CheckCache)| {
-            acls.into_iter().all(|acl| cache.check(acl, Perms::READ, ids, answer.options).is_ok())
+            acls.iter().all(|acl| cache.check(acl, Perms::READ, ids, answer.options).is_ok())
         };
-        may_read(answer, acls) && !self.former.as_ref().is_some_and(could)
+        acls.iter().all(|acl| may_read(answer, acl)) && !self.former.as_ref().is_some_and(could)
     }
 
     fn add(&mut self, event: EventType, path: &str) {
@@ -264,10 +278,9 @@ impl CatchUp {
     }
 }
 
-/// Two ACLs that decide on an event together. They are often the same.
-type Guards<'a> = [&'a Arc<AclEntry>; 2];
+/// The ACLs that decide on an event together.
+type Guards<'a> = SmallVec<[&'a Arc<AclEntry>; 8]>;
 
-fn may_read(answer: &Answer<'_>, acls: Guards<'_>) -> bool {
-    let ids = answer.requester.identities;
-    acls.into_iter().all(|acl| answer.check_cache.check(acl, Perms::READ, ids, answer.options).is_ok())
+fn may_read(answer: &Answer<'_>, acl: &Arc<AclEntry>) -> bool {
+    answer.check_cache.check(acl, Perms::READ, answer.requester.identities, answer.options).is_ok()
 }

@@ -460,6 +460,7 @@ fn container_manager_candidates() {
     };
     assert_eq!(candidates(&bench, 1000), ["/used"]);
     assert_eq!(candidates(&bench, 1001), ["/ttl", "/used"]);
+    assert_eq!(candidates(&bench, 1 << 40), ["/ttl", "/used"], "as in Apache 3.9");
     bench.pipeline.options.container_never_used_max_ms = 5000;
     assert_eq!(candidates(&bench, 5000), ["/ttl", "/used"]);
     assert_eq!(candidates(&bench, 5001), ["/ttl", "/unused", "/used"]);
