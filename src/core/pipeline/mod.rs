@@ -90,7 +90,7 @@ use crate::wire::header::{ReplyHeader, Xid};
 use crate::wire::jute::{DecodeError, Put, Reader, put_frame};
 use crate::wire::multi::decode_as_multi;
 use crate::wire::op::{Class, OpCode};
-use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest, decode_path};
+use crate::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest, decode_path};
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::stat::Stat;
 use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
@@ -155,7 +155,7 @@ impl Default for Options {
             txn_bytes_max: (2 << 20) - TXN_OVERHEAD_BYTES,
             session_timeout_min_ms: 4000,
             session_timeout_max_ms: 40_000,
-            container_never_used_max_ms: 300_000,
+            container_never_used_max_ms: 0,
             epoch_txns_max: u32::MAX,
         }
     }
@@ -778,12 +778,18 @@ impl From<ErrorCode> for NotPrepared {
 
 fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result<Txn<'a>, NotPrepared> {
     let mut body = Reader::new(body);
-    Ok(match op {
+    let txn = match op {
         OpCode::DELETE => prep.delete(&PathVersionRequest::decode(&mut body)?)?,
         OpCode::SET_DATA => prep.set_data(&SetDataRequest::decode(&mut body)?)?,
         OpCode::SET_ACL => prep.set_acl(&SetAclRequest::decode(&mut body)?)?,
         create => prep.create(create, &CreateRequest::decode(create, &mut body)?)?,
-    })
+    };
+    if let Some(same) = SameZnode::decode(body.rest())
+        && let Txn::Delete { path } | Txn::SetData { path, .. } | Txn::SetAcl { path, .. } = &txn
+    {
+        prep.check_same(path, same)?;
+    }
+    Ok(txn)
 }
 
 /// Returns a copy of the request in which a null path (the first field) is replaced with an empty path. Returns `None`

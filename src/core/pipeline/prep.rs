@@ -32,7 +32,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::multi::MultiOp;
 use crate::wire::op::OpCode;
 use crate::wire::path::is_valid as is_valid_path;
-use crate::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
+use crate::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest};
 use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn};
 
 /// The results of the session checks.
@@ -329,6 +329,12 @@ impl<'p> Prep<'p> {
         self.check_acl(present, Perms::ADMIN)?;
         let version = next_version(znode.persisted().aversion, request.version)?;
         Ok(Txn::SetAcl { path: request.path.clone(), acl, version })
+    }
+
+    /// Fails if another znode has taken the place of the one that the client has read.
+    pub(super) fn check_same(&self, path: &str, SameZnode(czxid): SameZnode) -> Result<(), ErrorCode> {
+        let is_same = self.view.znode(path).is_some_and(|znode| znode.persisted().czxid == czxid);
+        if is_same { Ok(()) } else { Err(ErrorCode::BAD_VERSION) }
     }
 
     /// Validates a `check` operation of a multi request, and returns its transaction.

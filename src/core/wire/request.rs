@@ -11,6 +11,31 @@ use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
 use crate::ids::Zxid;
 
+/// Our addition behind the body of a lone `setData`, `setACL` or `delete`: the write applies only to the znode with this
+/// `czxid`. A version cannot say that, because it begins at 0 again if the znode is deleted and created.
+///
+/// Apache's leader ignores these bytes, so the sender must also compare the `czxid` itself, after a `sync`. Keeper's
+/// `checkStat` would not do: `setACL` cannot be part of a `multi`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SameZnode(pub Zxid);
+
+impl SameZnode {
+    /// Tells the addition from other trailing bytes, which have no effect.
+    const MARK: &[u8] = b"zooczxid";
+
+    /// Reads the `rest` of a request.
+    #[inline]
+    pub fn decode(rest: &[u8]) -> Option<Self> {
+        Some(Self(Zxid(i64::from_be_bytes(rest.strip_prefix(Self::MARK)?.try_into().ok()?))))
+    }
+
+    /// Appends the encoding to `out`.
+    pub fn encode(self, out: &mut Vec<u8>) {
+        out.extend_from_slice(Self::MARK);
+        out.put_i64(self.0.0);
+    }
+}
+
 /// The request of `create`, `create2`, `createContainer` and `createTTL`. Only `createTTL` encodes the field `ttl_ms`.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CreateRequest<'a> {

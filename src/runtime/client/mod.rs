@@ -20,6 +20,7 @@ mod recipes;
 pub mod sasl;
 mod shared;
 mod stream;
+mod unchanged;
 mod watches;
 
 pub use builder::Builder;

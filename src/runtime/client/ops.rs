@@ -42,7 +42,8 @@ pub enum Reconfig<'a> {
 /// # Znodes
 ///
 /// A write with an `expected_version` fails with [`ErrorCode::BAD_VERSION`] unless the znode has that version. `None`
-/// matches every version. A read may be stale unless [`sync`](Self::sync) precedes it.
+/// matches every version. If others may delete the znode and create it again, use
+/// [`set_if_unchanged`](Self::set_if_unchanged) and its siblings. A read may be stale unless [`sync`](Self::sync) precedes it.
 ///
 /// A server closes the connection if a request exceeds its `jute.maxbuffer`, which is 1 MiB by default. The call then fails
 /// with [`ErrorCode::CONNECTION_LOSS`].
@@ -206,8 +207,10 @@ impl Client {
         })
     }
 
-    /// Sets a persistent watch, which stays active until you remove it. The watch reports every change, except those
-    /// that happen while the client is disconnected.
+    /// Sets a persistent watch, which stays active until you remove it. The watch reports every change.
+    ///
+    /// After each reconnect, it gets an event of the kind `EventType::None`. Read the watched znodes again then. Our server
+    /// also reports what has changed in between, but it looks back only so far, and Apache's reports nothing.
     pub fn watch(&self, path: &str, mode: AddWatchMode) -> Result<Watch, Error> {
         let kind = match mode {
             AddWatchMode::Persistent => WatchKind::Persistent,
@@ -360,7 +363,7 @@ fn decode_children(body: &mut Reader<'_>) -> Result<(Vec<String>, Stat), DecodeE
     Ok((decode_strings(body)?, Stat::decode(body)?))
 }
 
-fn decode_acl(body: &mut Reader<'_>) -> Result<(Vec<Acl<'static>>, Stat), DecodeError> {
+pub(super) fn decode_acl(body: &mut Reader<'_>) -> Result<(Vec<Acl<'static>>, Stat), DecodeError> {
     let list = AclList::decode(body)?;
     let entries = list.iter().map(|entry| Acl { perms: entry.perms, id: entry.id.into_owned() }).collect();
     Ok((entries, Stat::decode(body)?))

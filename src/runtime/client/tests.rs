@@ -335,6 +335,47 @@ fn a_multi_uses_the_chroot_and_names_the_operation_that_failed() {
 }
 
 #[test]
+fn a_write_after_a_read_spares_a_new_znode_with_the_same_version() {
+    with_server(|address| {
+        let client = Client::connect(address)?;
+        let old = client.create("/lock", b"old")?;
+        client.delete("/lock", None)?;
+        let new = client.create("/lock", b"new")?;
+        let refused = [
+            client.set_if_unchanged("/lock", b"", &old).map(drop),
+            client.set_acl_if_unchanged("/lock", &AclList::OPEN, &old).map(drop),
+            client.delete_if_unchanged("/lock", &old),
+        ];
+        assert_eq!(refused.map(|result| result.map_err(|error| error.code())), [Err(Some(ErrorCode::BAD_VERSION)); 3]);
+        assert_eq!(client.get("/lock")?, (b"new".to_vec(), new));
+        client.set_acl_if_unchanged("/lock", &AclList::OPEN, &new)?;
+        let changed = client.set_if_unchanged("/lock", b"", &new)?;
+        assert!(client.delete_if_unchanged("/lock", &new).is_err());
+        client.delete_if_unchanged("/lock", &changed)
+    });
+}
+
+#[test]
+fn a_persistent_watch_reports_a_reconnect_and_then_the_missed_change() {
+    with_server(|address| {
+        let writer = Client::connect(address)?;
+        writer.create("/app", b"")?;
+        let client = Client::connect(&format!("{address}/app"))?;
+        let watch = client.watch("/", AddWatchMode::PersistentRecursive)?;
+        {
+            // The client cannot reconnect while its state is locked.
+            let state = client.shared.state();
+            let shared::Activity::Reading(socket) = &state.activity else { panic!("the client is not connected") };
+            socket.shutdown(std::net::Shutdown::Both).expect("the socket is open");
+            writer.create("/app/missed", b"")?;
+        }
+        let events = [(); 2].map(|()| watch.recv_timeout(WAIT_MAX).map(|event| (event.kind, event.path)));
+        assert_eq!(events, [Ok((EventType::None, "/".into())), Ok((EventType::NodeCreated, "/missed".into()))]);
+        Ok(())
+    });
+}
+
+#[test]
 fn dropping_a_client_closes_its_session_and_abandoning_it_does_not() {
     with_server(|address| {
         let observer = Client::connect(address)?;

@@ -67,7 +67,7 @@ impl From<ErrorCode> for Failure {
             ErrorCode::NO_NODE => (StatusCode::NOT_FOUND, "The znode or its parent does not exist."),
             ErrorCode::NO_AUTH => (StatusCode::FORBIDDEN, "The ACL does not grant you this permission."),
             ErrorCode::BAD_VERSION => {
-                (StatusCode::CONFLICT, "Another client has changed the znode. Nothing was saved.")
+                (StatusCode::CONFLICT, "Another client has changed or replaced the znode. Nothing was saved.")
             }
             ErrorCode::NODE_EXISTS => (StatusCode::CONFLICT, "The znode already exists."),
             ErrorCode::NOT_EMPTY => (StatusCode::CONFLICT, "The znode has children. Delete them first."),

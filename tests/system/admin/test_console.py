@@ -19,8 +19,25 @@ import pytest
 from tests.system import ROOT
 from tests.system.admin.browser import Browser
 from tests.system.clients.credentials import CLIENT_SUBJECT, sasl_keys
-from tests.system.lib.client import Client
-from tests.system.lib.frames import ADMIN, ALL, OPEN, READ, Op, auth_body, create_body, digest_id, i32, multi_body, path_watch, string
+from tests.system.lib.client import BAD_VERSION, Client
+from tests.system.lib.frames import (
+    ADMIN,
+    ALL,
+    OPEN,
+    READ,
+    Op,
+    auth_body,
+    create_body,
+    digest_id,
+    i32,
+    i64,
+    multi_body,
+    path_version,
+    path_watch,
+    set_acl_body,
+    set_data_body,
+    string,
+)
 from tests.system.lib.servers import free_port, zoo_binary
 from tests.system.lib.tls import client_context, store
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
@@ -460,10 +477,10 @@ def test_editing(browser, start_console):
         assert client.get("/app/café")[1] == b"\x00\xff\xfb"
 
         browser.click("button", "Edit ACL")
-        browser.fill("textarea", "ip:127.0.0.1:ra\nip:127.0.0.7:w")
+        browser.fill("textarea", "ip:127.0.0.1:ra\nip:127.0.0.7:rw")
         browser.click("[type=submit]")
         browser.wait_text("td", "read, admin")
-        change = {"op": "set", "path": "/app/café", "version": 2, "data": "eA"}
+        change = {"op": "set", "path": "/app/café", "czxid": hex(client.exists("/app/café")["czxid"]), "version": 2, "data": "eA"}
         assert api(server, "edit", change, post=True)["code"] == "NOAUTH"
         assert "code" not in api(server, "edit", change, post=True, source="127.0.0.7"), "a write has the browser's address"
         own = {"op": "create", "path": "/own", "mode": "persistent", "data": "", "acl": f"{ALL}:auth:"}
@@ -483,6 +500,64 @@ def test_editing(browser, start_console):
         assert client.children("/app") == []
         wait_for("the edits have closed their sessions", lambda: api(server, "overview")["state"]["server"]["sessions"] == 1)
         wait_for("and their connections", lambda: api(server, "overview")["state"]["server"]["connections"] == 1)
+
+
+@pytest.mark.chromium
+def test_an_edit_spares_a_new_znode_with_the_same_path(browser, start_console):
+    server = start_console({"admin.console.write": "true"})
+    client = connect(server)
+    create(client, "/lock", b"holder 0")
+    with watched(browser, server, expected=r"status of 409 .*/api/edit"):
+        browser.open(tree(server, "/lock"))
+        for number, action in enumerate(["Edit data", "Edit ACL", "Delete"]):
+            browser.wait_text("pre", f"holder {number}")
+            browser.click("button", action)
+            assert client.delete("/lock") == 0
+            create(client, "/lock", f"holder {number + 1}".encode())
+            new = client.get("/lock")
+            browser.click("[type=submit]")
+            browser.wait_text(".problem", "Another client has changed or replaced")
+            assert client.get("/lock") == new
+            browser.press("Escape")
+
+        browser.wait_text("pre", "holder 3")
+        browser.click("button", "Edit data")
+        browser.fill("textarea", "saved")
+        browser.run("{ const send = fetch; fetch = (...all) => send(...all).then(() => Promise.reject(new TypeError())); }")
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "may have succeeded")
+        assert client.get("/lock").data == b"saved"
+
+
+@pytest.mark.parametrize("leader", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
+def test_a_follower_edits_only_the_znode_that_was_shown(new_ensemble, leader):
+    ensemble = with_consoles(new_ensemble, ["zoo", leader], "loopback")
+    assert ensemble.start() == 2
+    follower, other = ensemble[1], connect(ensemble[2])
+    wait_for("the console serves", lambda: outcome(follower) == "OK")
+    for edit in ({"op": "set", "data": "eA"}, {"op": "acl", "acl": f"{ALL}:ip:127.0.0.1"}, {"op": "delete"}):
+        create(other, "/lock")
+        old = other.exists("/lock")
+        assert other.delete("/lock") == 0
+        create(other, "/lock")
+        new, fields = other.exists("/lock"), edit | {"path": "/lock", "version": 0}
+        assert api(follower, "edit", fields, post=True)["code"] == "INVALID"
+        assert api(follower, "edit", fields | {"czxid": hex(old["czxid"])}, post=True)["code"] == "BADVERSION"
+        assert other.sync() == 0 and other.exists("/lock") == new
+        assert api(follower, "edit", fields | {"czxid": hex(new["czxid"])}, post=True) == {"created": None}
+        assert other.sync() == 0 and other.exists("/lock") != new
+        other.delete("/lock")
+
+
+def test_the_leader_compares_the_czxid_itself(new_ensemble):
+    """These are the console's writes, as they arrive if the znode is replaced right after the console has checked it."""
+    ensemble = new_ensemble(["zoo"] * 2)
+    client = connect(ensemble[3 - ensemble.start()])
+    create(client, "/lock")
+    czxid = client.exists("/lock")["czxid"]
+    writes = {Op.SET_DATA: set_data_body("/lock", b"x", 0), Op.SET_ACL: set_acl_body("/lock", OPEN, 0), Op.DELETE: path_version("/lock", 1)}
+    for op, body in writes.items():
+        assert [client.ask(op, body + b"zooczxid" + i64(given)).err for given in (czxid - 1, czxid)] == [BAD_VERSION, 0]
 
 
 class OtherSite(http.server.BaseHTTPRequestHandler):

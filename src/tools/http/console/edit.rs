@@ -21,12 +21,14 @@ use zoo_core::wire::connect::{ConnectRequest, PASSWORD_LEN};
 use zoo_core::wire::create_mode::CreateMode;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
-use zoo_core::wire::jute::{Reader, put_frame};
+use zoo_core::wire::jute::{Put, Reader, put_frame};
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::request::{CreateRequest, PathVersionRequest, SetAclRequest, SetDataRequest};
+use zoo_core::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest};
+use zoo_core::wire::stat::Stat;
 use zoo_runtime::server::inspector::{Inspector, Unavailable};
 
 use super::reply::{Form, Reply, ok, read_form};
+use crate::http::console_state::report::parse_hex;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
 use crate::http::failure::Failure;
@@ -50,17 +52,18 @@ pub(super) async fn edit(context: &Context, peer: &Peer, request: Request) -> Re
     }
     let guard = context.console.edits.clone().lock_owned().await;
     let form = read_form(request, options.request_bytes_max.saturating_mul(4) / 3 + FIELDS_BYTES_MAX).await?;
-    let (op, body) = encode(&form)?;
-    if RequestHeader::LEN + body.len() > options.request_bytes_max {
+    let write = encode(&form)?;
+    let op = write.op;
+    if RequestHeader::LEN + write.body.len() > options.request_bytes_max {
         return Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, "INVALID", "The request exceeds jute.maxbuffer."));
     }
     let stream = connect(&context.inspector()?, peer.address, identities)?;
     // Run the session in a separate task, so that it is closed properly even if the browser disconnects.
     let session = tokio::spawn(async move {
         let _guard = guard;
-        timeout(EDIT_TIMEOUT, perform(stream, op, &body)).await.unwrap_or_else(|_| Err(outcome_unknown()))
+        timeout(EDIT_TIMEOUT, perform(stream, &write)).await.unwrap_or_else(|_| Err(outcome_unknown()))
     });
-    let response = session.await.map_err(|_| Unavailable::Failed)??;
+    let response = session.await.map_err(|_| outcome_unknown())??;
     let created = is_create(op).then(|| Reader::new(&response).ustring().ok()).flatten();
     Ok(ok(&json!({ "created": created })))
 }
@@ -70,13 +73,23 @@ fn is_create(op: OpCode) -> bool {
 }
 
 fn outcome_unknown() -> Failure {
-    let message = "The server did not confirm the change. It may still take effect, so reload before you try again.";
+    let message = "The server did not confirm the change. It may have succeeded, so reload before you try again.";
     Failure::new(StatusCode::SERVICE_UNAVAILABLE, "CONNECTIONLOSS", message)
 }
 
-/// Translates the form into the operation and body of a client request.
-fn encode(form: &Form) -> Result<(OpCode, Vec<u8>), Failure> {
-    let path = form.get("path")?.into();
+/// A client request.
+struct Write {
+    op: OpCode,
+    body: Vec<u8>,
+    path: String,
+    /// The znode that the user has seen, unless the request creates one.
+    seen: Option<SameZnode>,
+}
+
+/// Translates the form into a client request.
+fn encode(form: &Form) -> Result<Write, Failure> {
+    let text = form.get("path")?;
+    let path = text.as_str().into();
     let data = || URL_SAFE_NO_PAD.decode(form.get("data")?).map_err(|_| Failure::invalid("The data is not Base64."));
     // Reject version -1 ("any"), so that the console never overwrites a change that the user has not seen.
     let version = || {
@@ -109,7 +122,12 @@ fn encode(form: &Form) -> Result<(OpCode, Vec<u8>), Failure> {
         }
         _ => return Err(Failure::invalid("The operation is not valid.")),
     };
-    Ok((op, body))
+    let czxid = || parse_hex(&form.get("czxid")?).ok_or_else(|| Failure::invalid("The czxid is not valid."));
+    let seen = (!is_create(op)).then(czxid).transpose()?.map(|czxid| SameZnode(Zxid(czxid)));
+    if let Some(seen) = seen {
+        seen.encode(&mut body);
+    }
+    Ok(Write { op, body, path: text, seen })
 }
 
 /// Parses the ACL in a form. The form has one `acl` field for each entry, in the format `PERMISSION_BITS:SCHEME:ID`.
@@ -131,8 +149,8 @@ fn connect(inspector: &Inspector, peer: SocketAddr, identities: Vec<Id<'static>>
     Ok(own)
 }
 
-/// Opens a session, sends one request and closes the session. Returns the body of the response.
-async fn perform(mut stream: UnixStream, op: OpCode, body: &[u8]) -> Result<Vec<u8>, Failure> {
+/// Opens a session, sends the write and closes the session. Returns the body of the response.
+async fn perform(mut stream: UnixStream, write: &Write) -> Result<Vec<u8>, Failure> {
     let connect = ConnectRequest {
         protocol_version: 0,
         last_zxid_seen: Zxid::ZERO,
@@ -142,13 +160,34 @@ async fn perform(mut stream: UnixStream, op: OpCode, body: &[u8]) -> Result<Vec<
         read_only: Some(false),
     };
     exchange(&mut stream, |out| connect.encode(out)).await.map_err(|_| Failure::not_serving())?;
+    let response = check_and_write(&mut stream, write).await;
+    // Ignore a failure to close the session, because the session then expires by itself.
+    let _ = call(&mut stream, Xid(4), OpCode::CLOSE_SESSION, &[]).await;
+    response
+}
+
+async fn check_and_write(stream: &mut UnixStream, write: &Write) -> Result<Vec<u8>, Failure> {
+    if let Some(SameZnode(czxid)) = write.seen {
+        // The leader may be Apache's, which compares only the version.
+        let mut path = Vec::new();
+        path.put_ustring(&write.path);
+        call(stream, Xid(1), OpCode::SYNC, &path).await?;
+        let response = call(stream, Xid(2), OpCode::GET_ACL, &path).await?;
+        let stat = response.last_chunk::<{ Stat::LEN }>().and_then(|stat| Stat::decode(&mut Reader::new(stat)).ok());
+        if stat.expect("our own response to getACL ends with a stat").czxid != czxid {
+            return Err(ErrorCode::BAD_VERSION.into());
+        }
+    }
+    call(stream, Xid(3), write.op, &write.body).await
+}
+
+/// Sends a request, and returns the body of its response.
+async fn call(stream: &mut UnixStream, xid: Xid, op: OpCode, body: &[u8]) -> Result<Vec<u8>, Failure> {
     let request = |out: &mut Vec<u8>| {
-        RequestHeader { xid: Xid(1), op }.encode(out);
+        RequestHeader { xid, op }.encode(out);
         out.extend_from_slice(body);
     };
-    let response = exchange(&mut stream, request).await.map_err(|_| outcome_unknown())?;
-    // Ignore a failure to close the session, because the session then expires by itself.
-    let _ = exchange(&mut stream, |out| RequestHeader { xid: Xid(2), op: OpCode::CLOSE_SESSION }.encode(out)).await;
+    let response = exchange(stream, request).await.map_err(|_| outcome_unknown())?;
     let mut reader = Reader::new(&response);
     match ReplyHeader::decode(&mut reader).map_err(|_| outcome_unknown())?.err {
         ErrorCode::OK => Ok(reader.rest().to_vec()),

@@ -77,7 +77,16 @@ const aclEditor = (text) =>
   field("ACL", h("textarea.code", { name: "acl", rows: 3, required: true, spellcheck: "false" }, text),
     "One entry per line, as in world:anyone:r or ip:10.0.0.0/8:cdrwa. The entry auth::cdrwa stands for your login.");
 
-const edit = (op, path, fields, acl = "") => post("edit", [...Object.entries({ op, path, ...fields }), ...aclFields(acl)]);
+async function edit(op, path, fields, acl = "") {
+  const form = [...Object.entries({ op, path, ...fields }), ...aclFields(acl)];
+  try {
+    return await post("edit", form);
+  } catch (error) {
+    // An error without a code is a proxy's, which does not know the outcome either.
+    if (error.code && error.code !== "OFFLINE") throw error;
+    throw new Error("No answer has arrived. The change may have succeeded, so reload before you try again.");
+  }
+}
 
 const childPath = (parent, name) => `${parent === "/" ? "" : parent}/${name}`;
 
@@ -85,7 +94,7 @@ const parentPath = (path) => path.slice(0, path.lastIndexOf("/")) || "/";
 
 const subject = (znode, note) => h("p.muted", null, h("span.code", null, znode.path), note && ` · ${note}`);
 
-// Each dialog sends the znode version that was shown when the dialog opened. After a successful change, it calls
+// Each dialog sends the czxid and the version that were shown when it opened. After a successful change, it calls
 // `done(path)` to show the znode at `path`.
 
 function createDialog(parent, done) {
@@ -108,7 +117,7 @@ function createDialog(parent, done) {
 }
 
 function dataDialog(znode, done) {
-  const [{ version }, bytes] = [znode.stat, fromBase64(znode.data ?? "")];
+  const [{ czxid, version }, bytes] = [znode.stat, fromBase64(znode.data ?? "")];
   const data = dataEditor(bytes);
   let warnedOf = null;
   openDialog({
@@ -120,7 +129,7 @@ function dataDialog(znode, done) {
         warnedOf = data.base64();
         throw new Error("The data was valid JSON, and now it is not. Correct it, or press Save again to store it as it is.");
       }
-      await edit("set", znode.path, { version, data: data.base64() });
+      await edit("set", znode.path, { czxid, version, data: data.base64() });
       done(znode.path);
     },
   });
@@ -131,7 +140,7 @@ function aclDialog(znode, done) {
     title: "Edit ACL",
     action: "Save",
     content: [subject(znode, "keep the permission a for yourself, or you cannot undo the change"), aclEditor(aclText(znode.acl))],
-    submit: ({ acl }) => edit("acl", znode.path, { version: znode.stat.aversion }, acl).then(() => done(znode.path)),
+    submit: ({ acl }) => edit("acl", znode.path, { czxid: znode.stat.czxid, version: znode.stat.aversion }, acl).then(() => done(znode.path)),
   });
 }
 
@@ -141,6 +150,6 @@ function deleteDialog(znode, done) {
     action: "Delete",
     isDangerous: true,
     content: [subject(znode), h("p", null, "Its data is lost, and the clients that watch it are notified. This cannot be undone.")],
-    submit: () => edit("delete", znode.path, { version: znode.stat.version }).then(() => done(parentPath(znode.path))),
+    submit: () => edit("delete", znode.path, { czxid: znode.stat.czxid, version: znode.stat.version }).then(() => done(parentPath(znode.path))),
   });
 }
