@@ -115,3 +115,11 @@ def test_log_runs_where_its_disk_interrupts(new_server, queues, log_core):
     server.launch = ON_PAIR + NO_SYS + NO_PROC + written(files)
     server.start()
     assert threads_of(server)["zoo-log"] == {log_core}
+
+
+@pytest.mark.parametrize("group", ["pod", "pod/server"])
+def test_memory_high_is_a_limit(start_server, group):
+    """Above it, the kernel makes each allocation sleep."""
+    files = {"/proc/self/cgroup": "0::/pod/server", "/sys/fs/cgroup/pod/server/memory.max": 400 * MIB}
+    server = start_server(launch=NO_SYS + NO_PROC + written(files | {f"/sys/fs/cgroup/{group}/memory.high": 300 * MIB}))
+    assert "os.memory.max=300MB" in server.four_letters("envi")

@@ -51,9 +51,9 @@ def test_threads(guest, layout):
     assert set(threads.values()) == cores
 
 
-def test_the_lowest_memory_max_counts_and_memory_high_does_not(guest):
+def test_the_lowest_of_memory_max_and_memory_high_counts(guest):
     server = start_limited(guest, {"memory.max": "600M"}, {"memory.max": "400M", "memory.high": "300M"})
-    assert "os.memory.max=400MB" in server.four_letters("envi")
+    assert "os.memory.max=300MB" in server.four_letters("envi")
 
 
 def test_writes_are_rejected_below_memory_max_until_it_is_raised(guest):

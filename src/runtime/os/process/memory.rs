@@ -1,7 +1,8 @@
 //! How much memory this process may use, and how much of it is left.
 //!
 //! Limits come from the machine, from each control group (version 1 or 2) that contains the process, and from the
-//! operator (`zoo.memory`). The lowest limit applies. The kernel enforces all but the last, by killing the process.
+//! operator (`zoo.memory`). The lowest limit applies. The kernel enforces all but the last. It kills the process, or above
+//! `memory.high` it makes each allocation sleep, which without swap never ends.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -58,9 +59,8 @@ impl Memory {
         // costly statistics.
         let summary = folders.first().and_then(|folder| read_limit(&folder.join(SUMMARY)));
         let machine = pages_to_bytes(sysconf(libc::_SC_PHYS_PAGES)).into_iter().chain(summary).fold(NO_LIMIT, u64::min);
-        // Ignore `memory.high`, because exceeding it only slows the process down.
-        let files =
-            folders.iter().flat_map(|folder| ["memory.max", "memory.limit_in_bytes"].map(|name| folder.join(name)));
+        let names = ["memory.max", "memory.high", "memory.limit_in_bytes"];
+        let files = folders.iter().flat_map(|folder| names.map(|name| folder.join(name)));
         Self { machine, groups: files.filter(|file| file.exists()).collect() }
     }
 
