@@ -134,7 +134,7 @@ impl Target for NewFolders {
 fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
     for folder in folders {
         fs::read_dir(folder)?.try_for_each(|entry| File::open(entry?.path())?.sync_all())?;
-        File::open(folder)?.sync_all()?;
+        crate::os::fs::folder_sync::sync_folder(folder)?;
     }
     let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);
     let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();

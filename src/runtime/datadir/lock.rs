@@ -171,7 +171,14 @@ impl Locked<'_> {
     fn lock_folders(&mut self) -> Result<(), Error> {
         let Layout { snapshots, log } = &self.dir.layout;
         self.lock_folder(log)?;
-        if disk::is_same(log, snapshots) { Ok(()) } else { self.lock_folder(snapshots) }
+        if !disk::is_same(log, snapshots) {
+            self.lock_folder(snapshots)?;
+        }
+        // This includes the folders that were set aside. An embedded server's directory is the application's.
+        for parent in self.dir.layout.parents().into_iter().filter(|_| !self.dir.layout.is_flat()) {
+            owner::hide(parent, |name| name.starts_with(FOLDER));
+        }
+        Ok(())
     }
 
     fn lock_folder(&mut self, folder: &Path) -> Result<(), Error> {

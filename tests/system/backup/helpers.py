@@ -61,6 +61,13 @@ def write(server, count=1, size=100):
     return zxid
 
 
+def write_snapshots(server, count):
+    """The server needs a low `snapCount`. Returns the last zxid."""
+    seen = server.log_length()
+    wait_for("the snapshots", lambda: write(server, 5) and server.log(seen).count("snapshot written") >= count)
+    return write(server)
+
+
 def objects(folder):
     return {str(path.relative_to(folder)): path.read_bytes() for path in Path(folder).rglob("*") if path.is_file()}
 

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.backup.helpers import archiving, wait_archived, write, write_snapshots
 from tests.system.choices.imitations import preloaded
 from tests.system.faults.helpers import serves_and_keeps
 from tests.system.faults.test_lost_files import SMALL, Writer
@@ -22,18 +23,28 @@ int fcntl(int fd, int command, long value) {
     return command == F_SETLEASE ? (errno = EINVAL, -1) : NEXT(fcntl)(fd, command, value);
 }
 """
-# The server runs in the parent of its dataDir.
-WITHOUT_SYNC_OF_DATA_DIR = """
-#include <stdio.h>
+WITHOUT_SYNC_OF_FOLDERS = """
 #include <sys/stat.h>
 
 int fsync(int fd) {
-    struct stat file, folder;
-    if (fstat(fd, &file) || stat("data", &folder) || file.st_ino != folder.st_ino) return NEXT(fsync)(fd);
-    fputs("the file system refuses a sync\\n", stderr);
-    return errno = EINVAL, -1;
+    struct stat file;
+    return fstat(fd, &file) || !S_ISDIR(file.st_mode) ? NEXT(fsync)(fd) : (errno = REFUSAL, -1);
 }
 """
+LARGE_SECTORS = """
+#include <fcntl.h>
+#include <unistd.h>
+#define IS_REFUSED (fcntl(fd, F_GETFL) & O_DIRECT && (len | offset) % 8192)
+#define TRANSFER(name, Bytes) ssize_t name(int fd, Bytes *bytes, size_t len, off_t offset) { \\
+    return IS_REFUSED ? (errno = EINVAL, -1) : NEXT(name)(fd, bytes, len, offset); }
+
+TRANSFER(pread, void)
+TRANSFER(pread64, void)
+TRANSFER(pwrite, const void)
+TRANSFER(pwrite64, const void)
+"""
+# With io_uring, the calls would not pass the C library.
+BLOCKING = {"zoo.io": "epoll", "snapCount": 4}
 
 
 def open_flags(server, file):
@@ -99,10 +110,50 @@ def test_log_on_btrfs_is_written_in_place(start_server, mount):
 
 
 @pytest.mark.cc
-def test_parent_folder_that_cannot_be_synced(start_server, tmp_path):
-    server = start_server(SMALL, environment=preloaded(tmp_path, WITHOUT_SYNC_OF_DATA_DIR))
+@pytest.mark.parametrize("refusal", ["EINVAL", "EOPNOTSUPP"])
+def test_folders_that_cannot_be_synced(start_server, tmp_path, refusal):
+    """Some shared folders sync only files."""
+    environment = preloaded(tmp_path, WITHOUT_SYNC_OF_FOLDERS.replace("REFUSAL", refusal))
+    server = start_server(SMALL | BLOCKING | archiving(tmp_path / "archive"), environment=environment)
+    wait_archived(server, write_snapshots(server, 5))
+    assert server.log().count("cannot sync a folder") == 1 and "ERROR" not in server.log()
     serves_and_keeps(server)
-    assert "the file system refuses a sync" in server.log()
+    server.stop()
+    assert zoo_server("export", server.config_file, env=os.environ | environment).returncode == 0
+
+
+@pytest.mark.cc
+def test_a_failed_sync_of_a_folder_stops_the_start(new_server, tmp_path):
+    server = new_server(environment=preloaded(tmp_path, WITHOUT_SYNC_OF_FOLDERS.replace("REFUSAL", "EIO")))
+    code, said = server.fails_to_start()
+    assert code == 3 and "Input/output error" in said
+
+
+@pytest.mark.cc
+@pytest.mark.ext4
+def test_sectors_that_are_larger_than_a_block(start_server, mount, tmp_path):
+    keys = SMALL | BLOCKING | archiving(tmp_path / "archive") | {"dataDir": mount("ext4", 500)}
+    server = start_server(keys, environment=preloaded(tmp_path, LARGE_SECTORS))
+    wait_archived(server, write_snapshots(server, 2))
+    serves_and_keeps(server)
+    assert "refuses O_DIRECT" in server.log()
+
+
+@pytest.mark.ext4
+def test_a_start_trusts_no_cached_page(start_server, mount):
+    """ext4 may ignore O_DIRECT in silence. After a failed write, the cache then has bytes that the disk lacks."""
+
+    def cached_bytes():
+        return int(subprocess.check_output(["fincore", "--bytes", "--noheadings", "--output=RES", segment]))
+
+    disk = mount("ext4", 500)
+    server = start_server(SMALL | {"dataDir": disk})
+    write(server)
+    server.kill()
+    [segment] = used_segments(disk)
+    assert len(Path(segment).read_bytes()) == cached_bytes()
+    server.start()
+    assert cached_bytes() == 0 and "refuses O_DIRECT" not in server.log()
 
 
 @pytest.mark.seccomp

@@ -1,6 +1,6 @@
 """Executes a program in a restricted environment: `launch.py [option...] -- program argument...`
 
---user N                 as this user and group, without supplementary groups
+--user N[:GROUP]         as this user and group, without supplementary groups
 --limit NAME SOFT HARD   a limit, as `--limit NOFILE 1024 4096`
 --cores N,N...           on these cores
 --group FOLDER           in this control group
@@ -70,7 +70,7 @@ def main():
     user, refused, only = None, [], None
     while (option := arguments.pop(0)) != "--":
         if option == "--user":
-            user = int(arguments.pop(0))
+            user = [int(number) for number in arguments.pop(0).split(":")]
         elif option == "--limit":
             name, soft, hard = arguments.pop(0), int(arguments.pop(0)), int(arguments.pop(0))
             resource.setrlimit(getattr(resource, f"RLIMIT_{name}"), (soft, hard))
@@ -95,8 +95,8 @@ def main():
             raise SystemExit(f"launch.py: no option {option}")
     if user is not None:
         os.setgroups([])
-        os.setgid(user)
-        os.setuid(user)
+        os.setgid(user[-1])
+        os.setuid(user[0])
         # The kernel clears this setting when the user changes.
         assert ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, ctypes.c_ulong(signal.SIGKILL)) == 0
     if refused:

@@ -52,9 +52,9 @@
 //! avoid that delay, `storage` writes each log segment once in full before the log uses it.
 //!
 //! **If O_DIRECT is refused** (tmpfs, some overlays), files are opened without it; see [`DataDisk::is_direct`]. Writes are
-//! just as durable, but reads need an extra step. After a restart, the page cache may still hold data that never
-//! reached the device. The server must not mistake that data for durable, so `drop_cache` evicts a file from the cache
-//! before it is read.
+//! just as durable. A file system may also accept the flag and use the page cache nevertheless, as ext4 does for encrypted
+//! folders and with `data=journal`. After a restart, that cache may still hold data that never reached the device. The
+//! server must not mistake that data for durable, so every file is synced and evicted from the cache when it is opened.
 //!
 //! **With `forceSync=no`**, the server chooses the page cache itself, so that a write does not wait for the device. The
 //! few durable writes then go through the ring, because a blocking sync would hold up the log.
@@ -105,7 +105,7 @@ use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, reserve, writ
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::os::executor::bell::Bell;
 use crate::os::executor::inbox::Doorbell;
-use crate::os::fs::owner;
+use crate::os::fs::{folder_sync, owner};
 
 /// The test file that is written, read back and removed at startup.
 const PROBE_FILE: &str = ".zoo-server.probe";
@@ -257,7 +257,8 @@ impl DataDisk {
     /// Writes a block durably through the ring, reads it back and compares the two. Falls back to buffered I/O if
     /// O_DIRECT is refused. Skips the comparison if the disk is full.
     fn probe(&mut self, folder: usize) -> Result<(), OpenError> {
-        let mut pattern = BlockBuf::zeroed(2 * BLOCK_LEN);
+        // An odd number of blocks shows a disk whose sectors are larger than one.
+        let mut pattern = BlockBuf::zeroed(3 * BLOCK_LEN);
         for (at, byte) in pattern.bytes_mut().iter_mut().enumerate() {
             *byte = (at * 31 + at / 251) as u8;
         }
@@ -271,9 +272,10 @@ impl DataDisk {
                 Ok(None) => return Ok(()),
                 Ok(Some(at)) => return Err(OpenError::SelfTestFailed { folder: of.path.clone(), at }),
                 // A full disk must not keep the server from serving reads. There is no space for the probe file, so
-                // test O_DIRECT by opening the existing lock file.
+                // test O_DIRECT by reading one block of the existing lock file.
                 Err(DiskError::Full { .. }) => {
-                    of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).is_ok();
+                    let read = |file: File| file.read_at(&mut pattern.bytes_mut()[..BLOCK_LEN], 0);
+                    of.direct = of.direct && of.open_options().open(of.join(LOCK_FILE)).and_then(read).is_ok();
                     return Ok(());
                 }
                 // Retry without O_DIRECT, even if the error seems unrelated to it.
@@ -481,10 +483,11 @@ impl DataDisk {
     }
 
     fn complete_sync_names(&mut self, token: u64, folder: usize, result: i32, done: &mut Vec<Completion>) {
-        let mut outcome = Ok(());
-        if result < 0 {
+        let synced = if result < 0 { Err(io::Error::from_raw_os_error(-result)) } else { Ok(()) };
+        let mut outcome =
+            folder_sync::judge(&self.folders[folder].path, synced).map_err(|error| disk_error("sync", ".", 0, &error));
+        if outcome.is_err() {
             self.folders[folder].is_changed = true;
-            outcome = Err(disk_error("sync", ".", 0, &io::Error::from_raw_os_error(-result)));
         } else if self.folders[folder + 1..].iter().any(|next| next.is_changed) {
             // Sync the other folder next.
             outcome = self.submit_names(NameOperation::Sync, token);
@@ -558,12 +561,10 @@ impl Disk for DataDisk {
         let of = &self.folders[folder];
         let file = of.open_options().open(of.join(name)).map_err(|error| disk_error("open", name, 0, &error))?;
         // A file that is open already holds only this process's writes, and a sync could wait long for them.
-        if !of.direct && !self.files.values().any(|open| open.name == name) {
+        if !self.files.values().any(|open| open.name == name) {
             file.sync_data().map_err(|error| disk_error("sync", name, 0, &error))?;
         }
-        if !of.direct {
-            drop_cache(&file);
-        }
+        drop_cache(&file);
         Ok(self.adopt(folder, name, file))
     }
 

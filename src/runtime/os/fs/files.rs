@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use zoo_core::time::WallTime;
 
+use super::folder_sync::sync_folder;
 use super::owner;
 
 /// A file that appears under its final name only once it is complete. Only the user who owns the file can read it.
@@ -95,7 +96,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 
 /// Makes the name of `path` durable, or its absence.
 pub fn sync_parent(path: &Path) -> io::Result<()> {
-    File::open(path.with_file_name("."))?.sync_all()
+    sync_folder(&path.with_file_name("."))
 }
 
 /// The names in a folder, with their modification times in whole seconds.

@@ -7,7 +7,8 @@
 //! | [`live_folder`] | a running server's data folder as of one moment, for commands that inspect it |
 //! | [`scratch`], [`temp_dir`] | an anonymous temporary file; a temporary directory |
 //! | [`files`] | whole files beside the data folder: backups, uploads and configurations |
-//! | [`owner`] | gives the files that root creates to the server's user |
+//! | [`folder_sync`] | makes the names in a folder durable |
+//! | [`owner`] | gives the files that root creates to the server's user, and hides data from other users |
 //! | [`archive_folder`] | a directory as the store of an archive |
 //! | [`exchange`] | atomically swaps two folders |
 //! | [`log_file`] | a text file that is rotated by size |
@@ -19,6 +20,7 @@ pub mod disk;
 pub mod exchange;
 pub mod faulty;
 pub mod files;
+pub mod folder_sync;
 pub mod interrupts;
 pub mod live_folder;
 pub mod log_file;

@@ -1,13 +1,20 @@
-//! Gives the files that root creates to the server's user, who could not use them otherwise.
+//! Gives the files that root creates to the server's user, who could not use them otherwise. Hides data from other users.
 //!
 //! That user is the owner of the server's data. A command that does not know the data uses the owner of the folder in
 //! which it writes. Each file changes hands right after its creation, so a killed command leaves usable files too.
 
 use std::fs;
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{MetadataExt, lchown};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, lchown};
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
+
+use super::folder_sync::sync_folder;
+
+/// The mode of a new file in a data folder. The umask decides about the group, whose users may take the volume over.
+pub const DATA_FILE_MODE: u32 = 0o660;
+/// The permissions of the users who are neither the owner nor in the group.
+const OTHERS: u32 = 0o007;
 
 /// A user id and a group id.
 type Owner = (u32, u32);
@@ -58,6 +65,26 @@ pub fn hand_over_all(folder: &Path) {
     }
 }
 
+/// Takes all permissions from other users, for those entries of `folder` whose names have data.
+pub fn hide(folder: &Path, has_data: impl Fn(&str) -> bool) {
+    let entries = fs::read_dir(folder).into_iter().flatten().flatten();
+    for path in entries.filter(|entry| has_data(&entry.file_name().to_string_lossy())).map(|entry| entry.path()) {
+        let Ok(metadata) = fs::symlink_metadata(&path) else { continue };
+        // A link may lead anywhere. If it leads to a data folder, the files there are hidden when it is locked.
+        if !metadata.is_symlink()
+            && metadata.mode() & OTHERS != 0
+            && let Err(error) = fs::set_permissions(&path, fs::Permissions::from_mode(metadata.mode() & !OTHERS))
+            && metadata.is_dir()
+        {
+            tracing::warn!(
+                target: "storage",
+                path = %path.display(), %error,
+                "other users of this machine may be able to read the data; run `chmod o=` on this folder as its owner"
+            );
+        }
+    }
+}
+
 /// Like [`fs::create_dir`]. The folder appears with its final owner, because a later command could not tell whether
 /// root is meant to own it.
 pub fn create_folder(folder: &Path) -> io::Result<()> {
@@ -81,7 +108,7 @@ pub fn create_folders(folder: &Path) -> io::Result<()> {
     }
     folder.parent().filter(|parent| !parent.exists()).map_or(Ok(()), create_folders)?;
     create_folder(folder).or_else(|error| if folder.is_dir() { Ok(()) } else { Err(error) })?;
-    // Without this sync, a power failure could take a new `dataLogDir` away. A parent may be unreadable, or refuse it.
-    let _ = fs::File::open(folder.with_file_name(".")).and_then(|parent| parent.sync_all());
+    // Without this sync, a power failure could take a new `dataLogDir` away. A parent may be unreadable.
+    let _ = sync_folder(&folder.with_file_name("."));
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use rustix::fs::{OFlags, fcntl_setfl};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
 };
@@ -86,7 +87,15 @@ fn read_aligned(file: &File, blocks: &mut BlockBuf, buffer: &mut [u8], offset: u
     let skip = (offset % BLOCK_LEN as u64) as usize;
     let len = (skip + buffer.len()).next_multiple_of(BLOCK_LEN).min(UNCACHED_READ_LEN);
     blocks.resize(len.max(blocks.len()));
-    let read = file.read_at(&mut blocks.bytes_mut()[..len], offset - skip as u64)?;
+    let mut read_blocks = || file.read_at(&mut blocks.bytes_mut()[..len], offset - skip as u64);
+    let read = match read_blocks() {
+        // The disk's sectors are larger than a block, or the file system refuses O_DIRECT only when it is used.
+        Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
+            fcntl_setfl(file, OFlags::empty())?;
+            read_blocks()?
+        }
+        read => read?,
+    };
     let len = read.saturating_sub(skip).min(buffer.len());
     buffer[..len].copy_from_slice(&blocks.bytes()[skip..skip + len]);
     Ok(len)

@@ -16,6 +16,8 @@ use super::disk_error;
 use super::error::OpenError;
 use super::lock::{FolderLock, LOCK_FILE};
 use crate::os::executor::backend::Choice;
+use crate::os::fs::folder_sync::judge;
+use crate::os::fs::owner::DATA_FILE_MODE;
 use crate::os::process::disk_space_of;
 
 /// Two changes within this time may leave the same modification time, because the kernel's file clock is coarse.
@@ -103,13 +105,12 @@ impl LockedFolder {
     /// `is_changed` starts as true, so that the first directory sync is not skipped. That sync is needed because the
     /// previous server process may have renamed files without syncing the directory.
     fn with_lock(folder: &Path, lock: Arc<FolderLock>, options: &Options) -> Result<Self, OpenError> {
-        use io::ErrorKind::{InvalidInput, ReadOnlyFilesystem, Unsupported};
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
         // Sync the parent directory, so that the folder itself survives a power failure. Skip the sync if the parent is
-        // unreadable, is read-only or does not support syncs.
+        // unreadable or read-only.
         let parent = folder.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or_else(|| Path::new("."));
-        match File::open(parent).map(|parent| parent.sync_all()) {
-            Ok(Err(error)) if !matches!(error.kind(), InvalidInput | ReadOnlyFilesystem | Unsupported) => {
+        match File::open(parent).map(|open| judge(parent, open.sync_all())) {
+            Ok(Err(error)) if error.kind() != io::ErrorKind::ReadOnlyFilesystem => {
                 return Err(failed("syncing its parent folder")(error));
             }
             _ => {}
@@ -177,14 +178,14 @@ impl LockedFolder {
 
     /// Makes the directory entries durable.
     pub(super) fn sync(&mut self) -> Result<(), DiskError> {
-        self.directory().sync_all().map_err(|error| disk_error("sync", ".", 0, &error))?;
+        judge(&self.path, self.directory().sync_all()).map_err(|error| disk_error("sync", ".", 0, &error))?;
         self.is_changed = false;
         Ok(())
     }
 
     pub(super) fn open_options(&self) -> OpenOptions {
         let mut options = OpenOptions::new();
-        options.read(true).write(true);
+        options.read(true).write(true).mode(DATA_FILE_MODE);
         if self.direct {
             options.custom_flags(libc::O_DIRECT);
         }
@@ -271,7 +272,7 @@ pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
         // This file system cannot preallocate, so only set the file's length. That reserves no space, so a later
         // write may fail if the disk is full.
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => file.set_len(len),
+        Err(Errno::OPNOTSUPP | Errno::NOSYS | Errno::INVAL) => file.set_len(len),
         result => Ok(result?),
     }
 }

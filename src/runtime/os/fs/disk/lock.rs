@@ -17,6 +17,8 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use zoo_core::storage::startup::has_data;
+
 use super::error::OpenError;
 use crate::os::fs::owner;
 
@@ -115,6 +117,7 @@ impl FolderLock {
         // The process id only serves messages and scripts. A full disk must not keep the server from serving reads.
         let _ = file.0.set_len(0).and_then(|()| writeln!(file.0, "{}", std::process::id()));
         owner::hand_over_all(folder);
+        owner::hide(folder, |name| has_data(&[name.to_owned()]));
         Ok(Some(Arc::new(Self { folder: folder.to_owned(), directory, file })))
     }
 
