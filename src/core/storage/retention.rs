@@ -40,8 +40,22 @@ pub(super) fn is_leftover(name: &str, oldest: u64) -> bool {
 pub struct PurgePlan {
     /// The files to remove. Removing them in this order never leaves a snapshot without its log.
     pub files: Vec<FileEntry>,
+    /// The files that stay only because an archive needs them.
+    pub held: Vec<FileEntry>,
     /// The problems of the snapshots that do not count as retained.
     pub unusable: Vec<StorageError>,
+}
+
+impl PurgePlan {
+    /// Moves the snapshots from `zxid` on, and the log after it, from `files` to `held`.
+    fn hold(&mut self, zxid: Zxid, segments: &[(u64, Zxid)]) {
+        let (first_held, base) = segments[covered_segments(segments, zxid)];
+        let is_held = |FileEntry { name, .. }: &mut FileEntry| {
+            snapshot_zxid(name).is_some_and(|snapshot| snapshot >= zxid.max(base))
+                || segment_sequence(name).is_some_and(|sequence| sequence >= first_held)
+        };
+        self.held = self.files.extract_if(.., is_held).collect();
+    }
 }
 
 /// Lists the files that are unneeded if `retained` snapshots are kept. It only reads, and the server may be running.
@@ -49,9 +63,16 @@ pub struct PurgePlan {
 /// A snapshot counts only if it is intact and belongs to this log. In ZOOKEEPER-3231, Apache kept the newest snapshots
 /// although they were corrupted, and removed the only valid one.
 ///
+/// An archive may still need the history from the zxid `unarchived` on.
+///
 /// # Errors
 /// If a folder cannot be read, or the log does not reach back to the newest usable snapshot.
-pub fn plan_purge(snapshots: &mut dyn Disk, log: &mut dyn Disk, retained: usize) -> Result<PurgePlan, StorageError> {
+pub fn plan_purge(
+    snapshots: &mut dyn Disk,
+    log: &mut dyn Disk,
+    retained: usize,
+    unarchived: Option<Zxid>,
+) -> Result<PurgePlan, StorageError> {
     later::refuse(snapshots)?;
     later::refuse(log)?;
     let mut files = snapshots.list()?;
@@ -88,6 +109,9 @@ pub fn plan_purge(snapshots: &mut dyn Disk, log: &mut dyn Disk, retained: usize)
     plan.files.retain(|FileEntry { name, .. }| {
         snapshot_zxid(name).is_some_and(|zxid| zxid < oldest) || is_leftover(name, first_kept)
     });
+    if let Some(zxid) = unarchived {
+        plan.hold(zxid, &segments);
+    }
     Ok(plan)
 }
 

@@ -19,6 +19,7 @@ use zoo_core::time::Instant;
 
 use super::inspector::Inspector;
 use super::options::BackupOptions;
+use super::unarchived;
 use crate::admin::backup::{BackupStatus, Span};
 use crate::datadir::archived::{self, THREAD_NAME};
 use crate::os::fs::read_only::ReadOnlyFolder;
@@ -55,6 +56,9 @@ pub(super) struct Exchange {
 
 impl Exchange {
     pub(super) fn new(options: &super::options::Options, replica: &Replica) -> Option<Arc<Self>> {
+        if options.backup.is_none() {
+            unarchived::forget(&options.snapshot_folder);
+        }
         Some(Arc::new(Self {
             options: options.backup.clone()?,
             log_folder: options.log_folder.clone(),
@@ -119,6 +123,7 @@ impl ArchiverThread {
             is_broken: false,
             logged: None,
             saved: None,
+            is_hold_saved: true,
         };
         runner.publish(&Status::default());
         let thread = limits::spawn_thread(THREAD_NAME, None, move || {
@@ -159,6 +164,8 @@ struct Runner {
     logged: Option<(&'static str, Instant)>,
     /// The mark in `zoo-1.archived`.
     saved: Option<Mark>,
+    /// Whether the last attempt to save the file `unarchived` has succeeded.
+    is_hold_saved: bool,
 }
 
 impl Runner {
@@ -167,6 +174,8 @@ impl Runner {
         loop {
             let memory = archived::recall(&self.exchange.snapshot_folder, &self.exchange.options.address);
             self.saved = memory.mark;
+            // The first step may wait long for the store.
+            self.save_hold(&Status::default());
             let mut archiver = Archiver::new(self.exchange.options.archiver, memory, process::random());
             if let Ok(is_complete) = catch_unwind(AssertUnwindSafe(|| self.archive(&mut archiver, flushes))) {
                 return is_complete;
@@ -219,6 +228,15 @@ impl Runner {
         }
     }
 
+    fn save_hold(&mut self, status: &Status) {
+        let result = unarchived::save(&self.exchange.snapshot_folder, status);
+        if std::mem::replace(&mut self.is_hold_saved, result.is_ok())
+            && let Err(error) = result
+        {
+            tracing::warn!(target: "backup", %error, "cannot tell `zoo-server purge` what the archive lacks");
+        }
+    }
+
     fn step(&mut self, archiver: &mut Archiver) {
         let exchange = &*self.exchange;
         let mut log = ReadOnlyFolder::uncached(&exchange.log_folder);
@@ -235,6 +253,7 @@ impl Runner {
         if !status.is_checked || mark.map(ids) != self.saved.map(ids) {
             self.save_mark(mark);
         }
+        self.save_hold(status);
         self.publish(status);
     }
 

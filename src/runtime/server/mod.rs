@@ -18,6 +18,7 @@
 //! | `spool` | buffers a stream for a slow receiver |
 //! | `log_thread` | the thread that owns the disk |
 //! | [`archiver`] | the thread that copies committed transactions and snapshots into the archive |
+//! | [`unarchived`] | the file that tells `zoo-server purge` what the archive lacks |
 //! | [`inspector`] | reports the status to the HTTP interfaces |
 //! | [`audit`] | the audit log |
 //! | [`embedded`] | the embedding API: a server, an ensemble or a storage inside a program |
@@ -46,5 +47,6 @@ mod shard;
 mod spool;
 #[cfg(test)]
 mod tests;
+pub mod unarchived;
 
 pub use peers::PeerView;

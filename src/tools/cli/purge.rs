@@ -1,6 +1,6 @@
 //! `zoo-server purge`: removes old snapshots and log segments, like Apache's `PurgeTxnLog`.
 //!
-//! It takes no lock. It removes only files that recovery does not need, and a running server does not miss them.
+//! It takes no lock. It removes only files that neither recovery nor the archive needs, so the server may be running.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -11,19 +11,20 @@ use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::FileEntry;
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
-use zoo_runtime::datadir::archived;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
+use zoo_runtime::server::unarchived;
 
 use super::advice::LATER;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_text;
 use crate::common::setting::parse_setting;
 use crate::common::units::count_in;
 use crate::config::{self, FOLDER, Source};
 
 const AFTER_HELP: &str = "\
-The server may be running. A snapshot counts only if it is intact. Apache's folder version-2 is never changed.
+The server may be running. A snapshot counts only if it is intact. Apache's folder version-2 is never changed. If the \
+server archives, the files that its archive still lacks stay too.
 
 Examples:
   zoo-server purge /etc/zookeeper/zoo.cfg -n 5
@@ -55,6 +56,10 @@ pub(super) struct PurgeArgs {
     #[arg(long)]
     dry_run: bool,
 
+    /// Also remove the files that the archive lacks. Their states can then never be restored.
+    #[arg(long)]
+    even_unarchived: bool,
+
     /// Set a key of zoo.cfg, such as dataDir. Overrides the file.
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
@@ -71,25 +76,34 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     let (data_dir, data_log_dir) = data_dirs(args)?;
     let (snapshots, log) = (own_folder(&data_dir)?, own_folder(&data_log_dir)?);
     let folder_of = |name: &str| if is_beside_snapshots(name) { &snapshots } else { &log };
-    let plan = plan_purge(&mut ReadOnlyFolder::new(&snapshots), &mut ReadOnlyFolder::new(&log), args.keep as usize)
-        .map_err(|error| {
-            let advice = match error {
-                StorageError::Later { .. } => LATER,
-                _ => "nothing was removed; run this as the server's user, and check with `zoo-server log verify`",
-            };
-            Failure::new(EXIT_DATA, &error, Some(&folder_of(error.file()).display()), Some(advice))
-        })?;
+    let unarchived = if args.even_unarchived { Ok(None) } else { unarchived::read(&snapshots) };
+    let unarchived = unarchived.map_err(|error| {
+        let problem = format!("cannot read what the archive lacks: {error}");
+        Failure::new(EXIT_DATA, problem, Some(&snapshots.display()), Some("run this as the server's user"))
+    })?;
+    let plan = plan_purge(
+        &mut ReadOnlyFolder::new(&snapshots),
+        &mut ReadOnlyFolder::new(&log),
+        args.keep as usize,
+        unarchived,
+    )
+    .map_err(|error| {
+        let advice = match error {
+            StorageError::Later { .. } => LATER,
+            _ => "nothing was removed; run this as the server's user, and check with `zoo-server log verify`",
+        };
+        Failure::new(EXIT_DATA, &error, Some(&folder_of(error.file()).display()), Some(advice))
+    })?;
 
     let advice = "the snapshot does not count as kept; check with `zoo-server snapshot verify`";
     let unusable = |problem| Failure::new(EXIT_FAILED, problem, Some(&snapshots.display()), Some(advice));
     let mut failures: Vec<_> = plan.unusable.iter().map(unusable).collect();
-    if !plan.files.is_empty() && !archived::timelines(&snapshots).is_empty() {
-        print_error(
-            "zoo-server: warning: this server has an archive, and purge does not ask what it lacks. If the store is \
-             away, the archive gets a gap. Let the server purge instead: set autopurge.purgeInterval=1",
-        );
-    }
-    if plan.files.is_empty() {
+    if !plan.held.is_empty() {
+        let (count, len) = (plan.held.len(), plan.held.iter().map(|file| file.len).sum::<u64>());
+        print_text(&format!(
+            "keeping {count} files ({len} bytes) that the archive still needs; `zoo-server status` shows its state\n"
+        ));
+    } else if plan.files.is_empty() {
         print_text(&format!("nothing to remove: all files are needed to keep the newest {} snapshots\n", args.keep));
     }
     for FileEntry { name, len } in &plan.files {

@@ -56,8 +56,16 @@ fn location(setting: &Setting, storage: &Folders) -> Result<Location, ConfigErro
     };
     match &location {
         Location::Folder(path) if is_taken(path) => Err(setting.refuse("this is the server's data folder", advice)),
+        // It may be a bucket without its scheme, or a word such as `none`. A command may also run in another directory.
+        Location::Folder(path) if !is_explicit(&setting.value) && !path.is_dir() => {
+            Err(setting.refuse("no directory has this relative path", format!("use an absolute path, {BUCKET_FORMS}")))
+        }
         _ => Ok(location),
     }
+}
+
+fn is_explicit(path: &str) -> bool {
+    ["/", "./", "../", "file:"].iter().any(|start| path.starts_with(start))
 }
 
 /// A number without a unit is refused. A wrong guess would remove the backups.

@@ -1,16 +1,24 @@
 //! A bucket of any cloud as a store. `object_store` signs and retries the requests.
 
 use std::error::Error as _;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::thread;
+use std::time::Duration;
 
 use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
-use zoo_core::storage::archive::{Created, Entry, Store, StoreError};
+use zoo_core::storage::archive::{Cause, Created, Entry, Store, StoreError};
 use zoo_runtime::datadir::archived::THREAD_NAME;
 
-use super::cloud::Cloud;
+use super::cloud::{Clients, Cloud, RETRIES_MAX};
+
+/// The first pause before a write is repeated after a conflict. It doubles.
+const CONFLICT_PAUSE: Duration = Duration::from_millis(100);
+/// The error codes of S3 and of Azure for an object in an offline tier. Google has no such tier.
+const OFFLINE_CODES: [&str; 2] = ["<Code>InvalidObjectState<", "<Code>BlobArchived<"];
 
 #[derive(Debug)]
 pub(super) struct BucketStore {
@@ -22,7 +30,9 @@ pub(super) struct BucketStore {
 }
 
 struct Client {
-    objects: Arc<dyn ObjectStore>,
+    objects: Clients,
+    /// Whether the bucket has taken an upload only with a checksum.
+    needs_checksum: AtomicBool,
     /// Runs on the calling thread. Only name lookups get other threads.
     runtime: Runtime,
 }
@@ -31,6 +41,21 @@ impl std::fmt::Debug for Client {
     /// Shows nothing, because the client holds the credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Client")
+    }
+}
+
+impl Client {
+    async fn put(&self, path: &Path, bytes: &Bytes) -> Result<(), Error> {
+        let Clients { plain, summing } = &self.objects;
+        let Some(summing) = summing else { return put(&**plain, path, bytes).await };
+        if !self.needs_checksum.load(Ordering::Relaxed) {
+            match put(&**plain, path, bytes).await {
+                // The services have different error codes for a missing checksum.
+                Err(error) if error.to_string().contains("400 Bad Request") => {}
+                result => return result,
+            }
+        }
+        put(&**summing, path, bytes).await.inspect(|()| self.needs_checksum.store(true, Ordering::Relaxed))
     }
 }
 
@@ -44,10 +69,10 @@ impl BucketStore {
         if let Some(client) = &*client {
             return Ok(client.clone());
         }
-        let objects = self.cloud.client(&self.bucket)?;
+        let objects = self.cloud.clients(&self.bucket)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        Ok(client.insert(Arc::new(Client { objects, runtime })).clone())
+        Ok(client.insert(Arc::new(Client { objects, needs_checksum: AtomicBool::new(false), runtime })).clone())
     }
 
     fn path(&self, name: &str) -> Path {
@@ -56,10 +81,11 @@ impl BucketStore {
     }
 
     fn failed(&self, operation: &'static str, name: &str, message: String) -> StoreError {
+        let is_offline = OFFLINE_CODES.iter().any(|code| message.contains(code));
         StoreError {
             operation,
             name: format!("{}://{}/{}", self.cloud.scheme(), self.bucket, self.path(name)),
-            message,
+            cause: if is_offline { Cause::Offline } else { Cause::Other(message) },
         }
     }
 
@@ -67,10 +93,10 @@ impl BucketStore {
         &self,
         operation: &'static str,
         name: &str,
-        send: impl AsyncFnOnce(&dyn ObjectStore, &Path) -> Result<T, Error>,
+        send: impl AsyncFnOnce(&Client, &Path) -> Result<T, Error>,
     ) -> Result<T, StoreError> {
         let result = self.client().and_then(|client| {
-            let result = client.runtime.block_on(send(&*client.objects, &self.path(name)));
+            let result = client.runtime.block_on(send(&client, &self.path(name)));
             result.map_err(|error| self.cloud.without_secrets(describe(&error)))
         });
         result.map_err(|message| self.failed(operation, name, message))
@@ -103,10 +129,18 @@ async fn read(objects: &dyn ObjectStore, path: &Path, len_max: usize) -> Result<
     }
 }
 
+async fn put(objects: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> Result<(), Error> {
+    match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
+        // The operator has set `AWS_CONDITIONAL_PUT=disabled`. The archiver's test then refuses an ensemble.
+        Err(Error::NotImplemented { .. }) => objects.put(path, bytes.clone().into()).await.map(drop),
+        result => result.map(drop),
+    }
+}
+
 impl Store for BucketStore {
     fn list(&self, folder: &str) -> Result<Vec<Entry>, StoreError> {
-        let found =
-            self.request("list", folder, async |objects, path| objects.list_with_delimiter(Some(path)).await)?;
+        let found = self
+            .request("list", folder, async |client, path| client.objects.plain.list_with_delimiter(Some(path)).await)?;
         let entry = |path: &Path, len| Some(Entry { name: path.filename()?.to_owned(), len });
         // A web console creates a folder as an empty object with the folder's own name.
         let objects = found.objects.iter().filter(|object| object.location != self.path(folder));
@@ -115,14 +149,14 @@ impl Store for BucketStore {
     }
 
     fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
-        self.request("read", name, async |objects, path| read(objects, path, len_max).await)
+        self.request("read", name, async |client, path| read(&*client.objects.plain, path, len_max).await)
     }
 
     fn read_all(&self, names: &[String]) -> Vec<Result<Option<Bytes>, StoreError>> {
         let start = |name: &String| {
             let (client, path) =
                 (self.client().map_err(|message| self.failed("read", name, message))?, self.path(name));
-            let objects = client.objects.clone();
+            let objects = client.objects.plain.clone();
             Ok(client.runtime.spawn(async move { read(&*objects, &path, usize::MAX).await }))
         };
         let started: Vec<_> = names.iter().map(start).collect();
@@ -134,20 +168,27 @@ impl Store for BucketStore {
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
-        self.request("write", name, async |objects, path| {
-            match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
-                Ok(_) => Ok(Created::New),
-                Err(Error::AlreadyExists { .. }) => Ok(Created::Exists),
-                // The operator has set `AWS_CONDITIONAL_PUT=disabled`. The archiver's test then refuses an ensemble.
-                Err(Error::NotImplemented { .. }) => objects.put(path, bytes.into()).await.map(|_| Created::New),
-                Err(error) => Err(error),
+        let mut retries = 0;
+        loop {
+            let refusal = self.request("write", name, async |client, path| match client.put(path, &bytes).await {
+                Err(Error::AlreadyExists { source, .. }) => Ok(Some(Error::Generic { store: "conflict", source })),
+                result => result.map(|()| None),
+            })?;
+            let Some(refusal) = refusal else { return Ok(Created::New) };
+            // `object_store` also reports each 409 so, which may only mean that another request was under way.
+            match self.read(name, 1) {
+                Ok(Some(_)) | Err(StoreError { cause: Cause::Offline, .. }) => return Ok(Created::Exists),
+                Ok(None) if retries < RETRIES_MAX => thread::sleep(CONFLICT_PAUSE * (1 << retries)),
+                Ok(None) => return Err(self.failed("write", name, self.cloud.without_secrets(describe(&refusal)))),
+                Err(error) => return Err(error),
             }
-        })
+            retries += 1;
+        }
     }
 
     fn remove(&self, names: &[String]) -> Result<(), StoreError> {
         names.iter().try_for_each(|name| {
-            self.request("remove", name, async |objects, path| match objects.delete(path).await {
+            self.request("remove", name, async |client, path| match client.objects.plain.delete(path).await {
                 Err(Error::NotFound { .. }) => Ok(()),
                 result => result,
             })

@@ -6,7 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use object_store::gcp::{GoogleCloudStorageBuilder, GoogleConfigKey};
 use object_store::{ClientOptions, Error, ObjectStore, RetryConfig};
@@ -16,9 +17,16 @@ use super::form::Form;
 use super::transport::Connector;
 
 /// How often a request is repeated. The pauses grow from 100 ms. The archiver has longer pauses of its own.
-const RETRIES_MAX: usize = 5;
+pub(super) const RETRIES_MAX: usize = 5;
 /// No request is repeated after this time.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// The clients of one bucket.
+pub(super) struct Clients {
+    pub(super) plain: Arc<dyn ObjectStore>,
+    /// Adds a checksum to each upload. S3 demands one with Object Lock, and some compatible services refuse it.
+    pub(super) summing: Option<Arc<dyn ObjectStore>>,
+}
 
 /// A kind of object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,13 +59,13 @@ impl Cloud {
         }
     }
 
-    /// Builds a client from the environment, and sends no request. An error names the variable that is wrong.
-    pub(super) fn client(self, bucket: &str) -> Result<Arc<dyn ObjectStore>, String> {
+    /// Builds the clients from the environment, and sends no request. An error names the variable that is wrong.
+    pub(super) fn clients(self, bucket: &str) -> Result<Clients, String> {
         let retry = RetryConfig { max_retries: RETRIES_MAX, retry_timeout: RETRY_TIME_MAX, ..RetryConfig::default() };
         match self {
             Self::S3 => s3(bucket, &retry),
-            Self::Google => google(bucket, &retry),
-            Self::Azure => azure(bucket, &retry),
+            Self::Google => Ok(Clients { plain: google(bucket, &retry)?, summing: None }),
+            Self::Azure => Ok(Clients { plain: azure(bucket, &retry)?, summing: None }),
         }
     }
 
@@ -149,7 +157,7 @@ fn is_set(name: &str) -> bool {
     variables::lossy(name).is_some_and(|value| !value.trim().is_empty())
 }
 
-fn s3(bucket: &str, retry: &RetryConfig) -> Result<Arc<dyn ObjectStore>, String> {
+fn s3(bucket: &str, retry: &RetryConfig) -> Result<Clients, String> {
     use AmazonS3ConfigKey as Key;
     // `object_store` takes the first complete kind of credentials. A platform may set the others, so they do not count.
     let has_key = is_set("AWS_ACCESS_KEY_ID") || is_set("AWS_SECRET_ACCESS_KEY");
@@ -176,12 +184,24 @@ fn s3(bucket: &str, retry: &RetryConfig) -> Result<Arc<dyn ObjectStore>, String>
         _ => Form::Header,
     })?;
     check_encryption(&settings)?;
-    build(&settings, |settings| {
-        let builder = settings.iter().fold(AmazonS3Builder::new(), |all, it| all.with_config(it.key, &it.value));
+    let finish = |builder: AmazonS3Builder, settings: Vec<&Setting<Key>>| {
+        let builder = settings.iter().fold(builder, |all, it| all.with_config(it.key, &it.value));
         let builder = builder.with_bucket_name(bucket).with_retry(retry.clone());
         // Some services lack the request that removes many objects, and it would not keep their order anyway.
         builder.with_disable_bulk_delete(true).with_http_connector(Cloud::S3.connector()).build()
-    })
+    };
+    let plain = build(&settings, |settings| finish(AmazonS3Builder::new(), settings))?;
+    let summing = build(&settings, |settings| {
+        finish(summing_builder(), settings.into_iter().filter(|it| it.key != Key::Checksum).collect())
+    })?;
+    Ok(Clients { plain, summing: Some(summing) })
+}
+
+/// Sends the checksum as Amazon's SDKs do. Some services look for the header with the algorithm's name.
+fn summing_builder() -> AmazonS3Builder {
+    let algorithm = (HeaderName::from_static("x-amz-sdk-checksum-algorithm"), HeaderValue::from_static("SHA256"));
+    let options = ClientOptions::new().with_default_headers(HeaderMap::from_iter([algorithm]));
+    AmazonS3Builder::new().with_client_options(options).with_checksum_algorithm(Checksum::SHA256)
 }
 
 /// `object_store` ignores a key without a kind of encryption, and names wrong kinds in its own error.

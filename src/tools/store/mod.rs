@@ -4,13 +4,17 @@ mod bucket;
 mod cloud;
 mod download;
 mod form;
+mod slips;
 mod transport;
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use clap::builder::{TypedValueParser, ValueParserFactory};
+use clap::error::ErrorKind;
 use zoo_core::storage::archive::Store;
 use zoo_runtime::os::fs::archive_folder::ArchiveFolder;
 
@@ -50,11 +54,12 @@ impl FromStr for Location {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
+        slips::refuse(text)?;
         let folder =
             |path| std::path::absolute(path).map(Self::Folder).map_err(|error| format!("invalid path: {error}"));
         let (scheme, rest) = text.split_once(':').unwrap_or_default();
         match (Cloud::ALL.into_iter().find(|cloud| cloud.scheme() == scheme), rest.strip_prefix("//")) {
-            (None, _) if !text.contains("://") => folder(text),
+            (None, _) if !slips::is_remote(text) => folder(text),
             (None, Some(path)) if scheme == "file" && path.starts_with('/') => folder(path),
             (Some(_), Some(rest)) if rest.contains('?') => Err("the address of a store takes no query".to_owned()),
             (Some(cloud), Some(rest)) => {
@@ -72,6 +77,33 @@ impl FromStr for Location {
                 "a store is a directory, {BUCKET_FORMS}; variables such as AWS_ENDPOINT_URL name its server"
             )),
         }
+    }
+}
+
+/// Parses a store on the command line. Unlike clap's own parser, it does not repeat a wrong one, which may have a password.
+#[derive(Clone, Copy, Debug)]
+pub struct LocationParser;
+
+impl TypedValueParser for LocationParser {
+    type Value = Location;
+
+    fn parse_ref(
+        &self,
+        command: &clap::Command,
+        _: Option<&clap::Arg>,
+        value: &OsStr,
+    ) -> Result<Location, clap::Error> {
+        let location = value.to_str().ok_or_else(|| "the address is not UTF-8".to_owned()).and_then(str::parse);
+        location
+            .map_err(|problem| command.clone().error(ErrorKind::ValueValidation, format!("invalid store: {problem}")))
+    }
+}
+
+impl ValueParserFactory for Location {
+    type Parser = LocationParser;
+
+    fn value_parser() -> LocationParser {
+        LocationParser
     }
 }
 
@@ -107,6 +139,12 @@ mod tests {
             "file://a",
             "gs:b",
             "az://c@secret/x",
+            "S3:b/x",
+            "s3//b/x",
+            "file:/a",
+            "user:secret@host:/a",
+            "arn:aws:s3:::b",
+            "AccountName=a;AccountKey=secret",
         ] {
             assert!(!text.parse::<Location>().unwrap_err().contains("secret"), "{text}");
         }

@@ -62,6 +62,7 @@ class Proxy(http.server.ThreadingHTTPServer):
     is_away = False  # requests get no response until this changes
     drops_conditions = False
     gate = None  # is called with the path before each write
+    refusal = None  # is called with each request, and may return the status and the error code that answer it
 
     def __init__(self, s3, seed=0, tls=False):
         super().__init__(("127.0.0.1", 0), Handler)
@@ -105,6 +106,8 @@ class Handler(http.server.BaseHTTPRequestHandler):
         body = self.rfile.read(length)
         if proxy.gate and self.command == "PUT":
             proxy.gate(self.path)
+        if refused := proxy.refusal and proxy.refusal(self):
+            return self.respond(refused[0], [], f"<Error><Code>{refused[1]}</Code><Message>refused</Message></Error>".encode())
         fault = proxy.chance.choice(FAULTS) if proxy.chance.random() < proxy.fault_rate else None
         with proxy.changed:
             if proxy.is_away or len(body) < length:

@@ -10,19 +10,17 @@ from tests.system import ROOT
 from tests.system.backup.helpers import archiving, away, backup, figure, is_warned, objects, restore, spans, timelines, wait_archived, write
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
-from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import data_files
 from tests.system.lib.disks import fill
 from tests.system.lib.wait import wait_for
 
 
-def add_snapshots(server, store, count):
+def add_snapshots(server, store, count, **options):
     """Each `backup create` adds one, as a day would. The server needs a low `snapCount`."""
 
     def has_enough():
         write(server, 12)
-        backup("create", server.config_file, "--to", store)
-        return len(timelines(store)[-1]["snapshots"]) >= count
+        backup("create", server.config_file, "--to", store, **options)
+        return len(timelines(store, **options)[-1]["snapshots"]) >= count
 
     wait_for(f"the archive has {count} snapshots", has_enough)
 
@@ -216,11 +214,3 @@ def test_a_server_misses_its_archive_only_where_it_was(start_server, tmp_path):
     shutil.rmtree(tmp_path / "second")
     server.start()
     wait_for("the loss is reported", lambda: is_warned(server) and "server's archive is gone" in server.log())
-
-
-def test_purge_warns_that_it_ignores_the_archive(start_server, tmp_path):
-    server = start_server(archiving(tmp_path) | {"snapCount": 10, "autopurge.purgeInterval": 0})
-    wait_for("four snapshots", lambda: write(server, 12) and len(data_files(server.data_folder, "snapshot.")) >= 4)
-    wait_for("the server knows its archive", Path(server.data_folder, "zoo-1.archived").exists)
-    done = zoo_server("purge", server.config_file, "-n", "3")
-    assert done.returncode == 0 and "removed" in done.stdout and "the archive gets a gap" in done.stderr, done

@@ -3,7 +3,7 @@
 use thiserror::Error;
 
 use super::format::LATER;
-use super::store::StoreError;
+use super::store::{Cause, StoreError};
 use crate::ids::Zxid;
 use crate::storage::error::StorageError;
 
@@ -12,7 +12,7 @@ use crate::storage::error::StorageError;
 pub enum ArchiveError {
     /// The store has failed.
     #[error(transparent)]
-    Store(#[from] StoreError),
+    Store(StoreError),
     /// The server's own files cannot be read.
     #[error(transparent)]
     Source(#[from] StorageError),
@@ -36,6 +36,9 @@ pub enum ArchiveError {
         /// Its name in the archive.
         object: String,
     },
+    /// The store has moved this object to a tier from which it cannot be read.
+    #[error("{0} is in an offline tier")]
+    Offline(String),
     /// The archive could restore this zxid earlier.
     #[error("the archive no longer restores {0}, because it has lost objects or awaits a snapshot")]
     Lost(Zxid),
@@ -70,6 +73,15 @@ pub enum ArchiveError {
     Unconditional,
 }
 
+impl From<StoreError> for ArchiveError {
+    fn from(error: StoreError) -> Self {
+        match error.cause {
+            Cause::Offline => Self::Offline(error.name),
+            Cause::Other(_) => Self::Store(error),
+        }
+    }
+}
+
 impl ArchiveError {
     /// The error for an object that a decoder has rejected.
     pub(super) fn damaged(object: &str, what: impl ToString) -> Self {
@@ -79,9 +91,9 @@ impl ArchiveError {
         }
     }
 
-    /// Whether an object is damaged or missing, so that trying again does not help.
+    /// Whether an object is damaged, missing or offline, so that trying again does not help.
     pub const fn is_damage(&self) -> bool {
-        matches!(self, Self::Damaged { .. } | Self::Missing { .. })
+        matches!(self, Self::Damaged { .. } | Self::Missing { .. } | Self::Offline(_))
     }
 
     /// The kind of error as a clause. Unlike the full text, it has no address and no response of the store.
@@ -91,6 +103,7 @@ impl ArchiveError {
             Self::Source(_) => "the server's own files cannot be read",
             Self::NoArchive(_) => "the store holds files that are not an archive",
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
+            Self::Offline(_) => "objects of the archive are in an offline tier",
             Self::Later(_) => "a later release has written the archive",
             Self::Vanished(_) => "the earlier archive is gone; the store may not be mounted",
             Self::Lost(_) => "the archive no longer restores the newest state",
@@ -115,6 +128,10 @@ impl ArchiveError {
             Self::Damaged { .. } | Self::Missing { .. } => {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
                  restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
+            }
+            Self::Offline(_) => {
+                "an archive cannot use tiers such as Glacier or Azure's Archive, because it needs some old objects. Remove \
+                 the bucket's lifecycle rule, and move the objects back to an online tier"
             }
             Self::Later(_) => "use the release that wrote it; after a downgrade, give the servers a new store",
             Self::Lost(_) | Self::Vanished(_) => {

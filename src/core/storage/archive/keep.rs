@@ -68,7 +68,7 @@ impl Timeline {
     pub(super) fn record_period(&self, store: &dyn Store, period: Period) -> Result<(), StoreError> {
         let name = period.object(self.number);
         // A read is cheaper than a refused write, and also works in a full store.
-        if store.read(&name, usize::MAX)?.is_none() {
+        if !store.has(&name)? {
             store.create(&name, Bytes::new())?;
         }
         Ok(())

@@ -10,6 +10,7 @@ use crate::storage::log::scan::Record;
 use crate::storage::log::{LogIndex, Position};
 use crate::storage::salvage;
 use crate::storage::snapshot::{SnapshotReader, snapshot_name, snapshot_zxid};
+use crate::storage::startup::HAS_LOG;
 use crate::time::WallTime;
 use crate::wire::quorum::StateSummary;
 use crate::wire::trust::Trust;
@@ -53,16 +54,47 @@ impl Committed {
     }
 }
 
-/// The last zxid in the files of a server that does not write: the end of its log, or else its newest snapshot.
+/// Checks that `log` has the log of these snapshots. A wrong or unmounted `dataLogDir` must not pass for a short history.
+/// The server may be running.
 ///
 /// # Errors
-/// If the last segment cannot be read, or has lost durable records.
-pub fn end_of_files(log: &mut dyn Disk, snapshots: &mut dyn Disk) -> Result<Zxid, StorageError> {
-    let index = LogIndex::read(log)?;
-    match index.segments.last() {
-        Some(last) => Ok(index.replay(last.header.previous.zxid)?.skip_to_end(log)?.0.end.zxid),
-        None => Ok(snapshots.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).max().unwrap_or_default()),
+/// If the log is missing or another one, or if a folder cannot be read.
+pub fn check_log(log: &mut dyn Disk, snapshots: &mut dyn Disk) -> Result<(), StorageError> {
+    let files = snapshots.list()?;
+    let newest = files.iter().filter_map(|file| snapshot_zxid(&file.name)).max();
+    let needs_log = newest.is_some() || files.iter().any(|file| file.name == HAS_LOG);
+    let log_of_newest = newest.map(|zxid| SnapshotReader::log_of(snapshots, &snapshot_name(zxid), zxid)).transpose()?;
+    match (LogIndex::read_back_to(log, Zxid::MAX)?.log_id, log_of_newest.flatten()) {
+        (None, _) if needs_log => {
+            Err(lacks_log("it is not in this folder, although other files show that there was one"))
+        }
+        (Some(found), Some(wanted)) if found != wanted => {
+            Err(lacks_log("the one in this folder is not that of the snapshots"))
+        }
+        _ => Ok(()),
     }
+}
+
+fn lacks_log(what: &str) -> StorageError {
+    StorageError::Missing { file: "the transaction log".to_owned(), offset: 0, what: what.to_owned() }
+}
+
+/// The last zxid in the log of a server that does not write.
+///
+/// # Errors
+/// If the last segment cannot be read or has lost durable records, or if the log ends before the newest snapshot.
+pub fn end_of_files(log: &mut dyn Disk, snapshots: &mut dyn Disk) -> Result<Zxid, StorageError> {
+    let newest = snapshots.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).max().unwrap_or_default();
+    let index = LogIndex::read(log)?;
+    let end = match index.segments.last() {
+        Some(last) => index.replay(last.header.previous.zxid)?.skip_to_end(log)?.0.end.zxid,
+        None => Zxid::ZERO,
+    };
+    // The start of an epoch is no record.
+    if end < newest && newest.counter() > 0 {
+        return Err(lacks_log(&format!("the one in this folder ends at {end}, but there is a snapshot of {newest}")));
+    }
+    Ok(end)
 }
 
 /// A server's files. The archiver only reads them.

@@ -9,14 +9,25 @@ use thiserror::Error;
 
 /// A request to the store has failed. A write may still have taken effect.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
-#[error("cannot {operation} {name}: {message}")]
+#[error("cannot {operation} {name}: {cause}")]
 pub struct StoreError {
     /// "list", "read", "write" or "remove".
     pub operation: &'static str,
     /// The object or folder.
     pub name: String,
-    /// The cause, as the system or the service reports it.
-    pub message: String,
+    /// Why it has failed.
+    pub cause: Cause,
+}
+
+/// Why a request to the store has failed.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+pub enum Cause {
+    /// The object exists, but a storage class such as Glacier has it. Only the operator can bring it back.
+    #[error("it is in an offline tier")]
+    Offline,
+    /// The words of the system or the service.
+    #[error("{0}")]
+    Other(String),
 }
 
 /// An item in a folder of the store.
@@ -48,6 +59,13 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Reads several whole objects. A store with a long round trip reads them at the same time.
     fn read_all(&self, names: &[String]) -> Vec<Result<Option<Bytes>, StoreError>> {
         names.iter().map(|name| self.read(name, usize::MAX)).collect()
+    }
+    /// Whether a name is taken, although its object may be offline. It reads the whole object, so that should be short.
+    fn has(&self, name: &str) -> Result<bool, StoreError> {
+        match self.read(name, usize::MAX) {
+            Err(StoreError { cause: Cause::Offline, .. }) => Ok(true),
+            found => found.map(|object| object.is_some()),
+        }
     }
     /// Writes an object unless its name is taken.
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError>;

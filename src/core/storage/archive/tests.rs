@@ -197,7 +197,7 @@ impl Faulty {
         if self.takes_effect && left == 0 {
             send(&self.store)?;
         }
-        Err(StoreError { operation: "use", name: "the store".to_owned(), message: "injected".to_owned() })
+        Err(StoreError { operation: "use", name: "the store".to_owned(), cause: Cause::Other("injected".to_owned()) })
     }
 
     fn has_failed(&self) -> bool {
@@ -237,14 +237,22 @@ impl Store for Refusing {
 
     fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
         if name == self.refused {
-            return Err(StoreError { operation: "read", name: name.to_owned(), message: "denied".to_owned() });
+            return Err(StoreError {
+                operation: "read",
+                name: name.to_owned(),
+                cause: Cause::Other("denied".to_owned()),
+            });
         }
         self.store.read(name, len_max)
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
         if name.contains(self.refused) {
-            return Err(StoreError { operation: "write", name: name.to_owned(), message: "no space".to_owned() });
+            return Err(StoreError {
+                operation: "write",
+                name: name.to_owned(),
+                cause: Cause::Other("no space".to_owned()),
+            });
         }
         self.store.create(name, bytes)
     }

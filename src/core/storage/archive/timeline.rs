@@ -30,7 +30,7 @@ impl Root {
             files.iter().filter_map(|file| timeline_number(file.name.strip_prefix("timeline.")?)).collect();
         let folders: Vec<_> = folders.iter().filter_map(|folder| timeline_number(&folder.name)).collect();
         for &number in &folders {
-            if !timelines.contains(&number) && store.read(&start_names(number)[1], HEADER_LEN)?.is_some() {
+            if !timelines.contains(&number) && store.has(&start_names(number)[1])? {
                 timelines.push(number);
             }
         }

@@ -65,6 +65,29 @@ pub fn verify(
     Ok(found)
 }
 
+/// Reads every object that leads from `snapshot` to the end of a timeline, and checks its CRCs. It builds no tree.
+/// `progress` gets the bytes so far.
+///
+/// # Errors
+/// If the store fails, or one of those objects is damaged or missing.
+pub fn read_back(
+    store: &dyn Store,
+    number: u32,
+    snapshot: Zxid,
+    progress: &mut dyn FnMut(u64),
+) -> Result<(), ArchiveError> {
+    let timeline = Timeline::read(store, number)?;
+    let manifest = timeline.manifest(store, snapshot)?;
+    let parts = (0..manifest.parts).map(|part| Ok(snapshot::read_part(store, number, &manifest, part)?.len() as u64));
+    let log = Chain::new(store, &timeline, snapshot).map(|object| object.map(|object| object.len));
+    let mut bytes = 0;
+    for len in parts.chain(log) {
+        bytes += len?;
+        progress(bytes);
+    }
+    Ok(())
+}
+
 /// Whether the oldest objects of this listing are gone. A removal that ran meanwhile looks like damage.
 fn is_trimmed_since(store: &dyn Store, listed: &Timeline) -> bool {
     let oldest = |timeline: &Timeline| (timeline.first_zxid(), timeline.snapshots.first().copied());

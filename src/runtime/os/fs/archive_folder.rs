@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use zoo_core::storage::archive::{Created, Entry, Store, StoreError};
+use zoo_core::storage::archive::{Cause, Created, Entry, Store, StoreError};
 
-use super::owner;
+use super::{folder_sync, owner};
 use crate::os::process;
 
 /// Begins the name of a file that is being written.
@@ -31,7 +31,7 @@ impl ArchiveFolder {
     }
 
     fn failed(&self, operation: &'static str, name: &str, error: &io::Error) -> StoreError {
-        StoreError { operation, name: self.0.join(name).display().to_string(), message: error.to_string() }
+        StoreError { operation, name: self.0.join(name).display().to_string(), cause: Cause::Other(error.to_string()) }
     }
 }
 
@@ -71,7 +71,7 @@ fn create_folder(folder: &Path) -> io::Result<()> {
     create_folder(parent)?;
     match owner::create_folder(folder) {
         Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
-        _ => File::open(parent)?.sync_all(),
+        _ => folder_sync::sync_folder(parent),
     }
 }
 
@@ -89,7 +89,7 @@ fn create(path: &Path, bytes: &[u8]) -> io::Result<Created> {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Created::Exists,
         linked => linked.map(|()| Created::New)?,
     };
-    File::open(folder)?.sync_all().map(|()| created)
+    folder_sync::sync_folder(folder).map(|()| created)
 }
 
 /// Removes what crashes have left in `folder`, and then the folder if it is empty. A failure only wastes space.
@@ -124,7 +124,7 @@ impl Store for ArchiveFolder {
             let folders = Path::new(&group[0]).ancestors().skip(1);
             let folder = self.0.join(folders.clone().next().expect("an object is in a folder"));
             // The order of the removals must survive a power failure.
-            let synced = if_present(File::open(folder).and_then(|folder| folder.sync_all()));
+            let synced = if_present(folder_sync::sync_folder(&folder));
             synced.map_err(|error| self.failed("remove", &group[0], &error))?;
             folders.filter(|folder| *folder != Path::new("")).for_each(|folder| tidy(&self.0.join(folder)));
         }

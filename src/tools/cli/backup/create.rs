@@ -40,7 +40,8 @@ const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 // Here, -D sets a key of zoo.cfg.
 #[command(mut_arg("properties", |arg| arg.short(None).long("client-property")), after_help = "\
-A later backup into the same store adds only what is new. This command removes nothing from the store.
+A later backup into the same store adds only what is new. The command then reads back all that the newest state needs. \
+It removes nothing from the store.
 
 Examples:
   zoo-server backup create zoo.cfg --to /backup/zk
@@ -68,6 +69,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
     options.data_dir().refuse_later().map_err(|error| data_failed(&error, &config))?;
+    check_log(&options)?;
     if !is_running(&options) {
         options.data_dir().check_is_current().map_err(|error| data_failed(&error, &config))?;
     }
@@ -82,6 +84,8 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
     let status = write(&store, mode, &options, &mut folders, &committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
+    let snapshot = status.newest_snapshot.expect("a complete backup has a snapshot");
+    read_back(&store, timeline, snapshot.zxid).map_err(|error| failure(&store, &error))?;
     if let Some(problem) = &status.error {
         print_error(format_args!("zoo-server: warning: {problem}; {}", problem.advice()));
     }
@@ -95,8 +99,27 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// The job may lack a flag that gives the server its `dataLogDir`, or that volume may not be mounted.
+fn check_log(options: &Options) -> Result<(), Failure> {
+    if FolderLock::is_held(&options.snapshot_folder) && !is_running(options) {
+        return Err(unreadable(options, &"the running server keeps its transaction log in another folder"));
+    }
+    let [mut log, mut snapshots] =
+        [&options.log_folder, &options.snapshot_folder].map(|it| ReadOnlyFolder::uncached(it));
+    archive::check_log(&mut log, &mut snapshots).map_err(|error| unreadable(options, &error))
+}
+
+/// An earlier backup may have written most of the objects, and the store may have lost one since.
+fn read_back(store: &Location, timeline: u32, snapshot: Zxid) -> Result<(), ArchiveError> {
+    let mut line = ProgressLine::new();
+    archive::read_back(&*store.open(), timeline, snapshot, &mut |bytes| {
+        line.show(|| format!("checking: {} read", mebibytes(bytes)))
+    })
+}
+
 fn unreadable(options: &Options, problem: &dyn std::fmt::Display) -> Failure {
-    let advice = "run this as the server's user, on a server that has run";
+    let advice = "run this as the server's user, on a server that has run; check that dataLogDir is the \
+                  server's, and is mounted";
     Failure::new(EXIT_DATA, problem, Some(&options.log_folder.display()), Some(advice))
 }
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::log::LogIndex;
 use zoo_core::storage::snapshot::SnapshotReader;
-use zoo_core::storage::{StorageError, dump, later, recovery};
+use zoo_core::storage::{StorageError, archive, dump, later, recovery};
 use zoo_core::tree::Tree;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::os::fs::live_folder::LiveFolder;
@@ -50,6 +50,7 @@ impl Folders {
     /// Holds the files as they are now, so that a purge does not take them away.
     pub(super) fn open(&self, with_snapshots: bool) -> Result<Files, StorageError> {
         [&self.snapshots, &self.log].into_iter().try_for_each(|it| later::refuse(&mut ReadOnlyFolder::uncached(it)))?;
+        archive::check_log(&mut ReadOnlyFolder::uncached(&self.log), &mut ReadOnlyFolder::uncached(&self.snapshots))?;
         // The snapshots come first, so that the log reaches all of them. A second view of one folder would come too late: a
         // busy server purges while the first one copies the end of the log.
         let apart =

@@ -148,6 +148,8 @@ pub struct Archiver {
     pause: Duration,
     silence: Silence,
     failed_reads: u32,
+    /// The server's file that the last step has missed.
+    purged: Option<String>,
     hint: Option<Position>,
     jobs: Jobs,
     cleaner: Cleaner,
@@ -180,6 +182,7 @@ impl Archiver {
             pause: Duration::ZERO,
             silence: Silence::default(),
             failed_reads: 0,
+            purged: None,
             hint: None,
             jobs: Jobs::default(),
             cleaner: Cleaner::default(),
@@ -247,6 +250,12 @@ impl Archiver {
         let committed = source.committed.as_ref().map_or(Zxid::ZERO, |committed| committed.zxid);
         let result = self.try_step(store, source, &mut hint, Now { instant, wall });
         self.hint = hint;
+        if self.is_overtaken(result.as_ref().err()) {
+            self.update_status(None, committed, instant);
+            self.pause = self.pause.max(PAUSE_MIN);
+            self.next_round = self.next_round.min(instant + PAUSE_MIN);
+            return Ok(());
+        }
         self.update_status(result.as_ref().err(), committed, instant);
         let job_result = match result {
             Ok(job_result) => {
@@ -259,6 +268,18 @@ impl Archiver {
             }
         };
         job_result.inspect_err(|_| self.status.failures += 1)
+    }
+
+    /// Whether the server may have purged a file during the step. Only a second miss in a row is an error.
+    fn is_overtaken(&mut self, error: Option<&ArchiveError>) -> bool {
+        let earlier = self.purged.take();
+        if let Some(ArchiveError::Source(
+            miss @ (StorageError::Missing { .. } | StorageError::Disk(DiskError::NotFound { .. })),
+        )) = error
+        {
+            self.purged = Some(miss.file().to_owned());
+        }
+        self.purged.is_some() && self.purged != earlier
     }
 
     fn update_status(&mut self, error: Option<&ArchiveError>, committed: Zxid, now: Instant) {

@@ -113,7 +113,7 @@ impl Attachment {
             self.newest_snapshot.map(|manifest| (manifest_names(number, manifest.stamp.zxid), manifest.seal()));
         for (names, object) in manifest.into_iter().chain([(start_names(number), start.seal())]) {
             for name in names {
-                if store.read(&name, HEADER_LEN)?.is_none() {
+                if !store.has(&name)? {
                     store.create(&name, object.clone())?;
                 }
             }
@@ -149,7 +149,7 @@ impl Archiver {
         now: Now,
     ) -> Result<Option<Attachment>, ArchiveError> {
         if let Some(old) = &mut attachment
-            && (store.read(&start_name(self.next_number), HEADER_LEN)?.is_some()
+            && (store.has(&start_name(self.next_number))?
                 || !old.refresh(store, local, self.memory.mark, now.instant)?)
         {
             attachment = None;

@@ -54,3 +54,19 @@ fn a_gap_ends() {
     server.outrun_log();
     assert_snapshots_arrive(server, &store);
 }
+
+#[test]
+fn only_a_file_that_stays_missing_is_an_error() {
+    let store = MemoryStore::default();
+    let mut server = archived_server(&store);
+    // The archiver has learned what is committed, and then the server purges all that it could read there.
+    let step_late = |server: &mut Server| {
+        server.archiver.hurry();
+        server.step_up_to(&store, Zxid(125))
+    };
+    server.outrun_log();
+    server.outrun_log();
+    assert_eq!(step_late(&mut server), Ok(()));
+    assert_eq!((&server.archiver.status().error, server.archiver.status().failures), (&None, 0));
+    assert!(matches!(step_late(&mut server), Err(ArchiveError::Source(_))));
+}

@@ -1,6 +1,7 @@
 //! Tests purging from outside, as `zoo-server purge` does it.
 
 use super::*;
+use crate::storage::disk::FileEntry;
 use crate::storage::retention::{PurgePlan, plan_purge};
 
 /// Appends about a segment of records, and writes a snapshot. Returns its zxid.
@@ -20,7 +21,7 @@ fn retaining(snapshots_retained: usize) -> Rig {
 }
 
 fn plan(disk: &SimDisk) -> Result<PurgePlan, StorageError> {
-    plan_purge(&mut disk.clone(), &mut disk.clone(), 3)
+    plan_purge(&mut disk.clone(), &mut disk.clone(), 3, None)
 }
 
 fn names(disk: &SimDisk) -> Vec<String> {
@@ -61,7 +62,7 @@ fn corrupted_snapshots_do_not_count_as_retained() {
 fn nothing_is_purged_if_the_log_is_elsewhere_or_has_a_gap() {
     let mut rig = retaining(0);
     (0..5).for_each(|_| _ = grow(&mut rig));
-    let without_log = plan_purge(&mut rig.disk.clone(), &mut SimDisk::new(1), 3).expect("readable");
+    let without_log = plan_purge(&mut rig.disk.clone(), &mut SimDisk::new(1), 3, None).expect("readable");
     assert_eq!((without_log.files.len(), without_log.unusable.len()), (0, 5));
 
     let (needed, _) = *rig.core.segments.in_use.last().expect("a segment");
@@ -71,4 +72,16 @@ fn nothing_is_purged_if_the_log_is_elsewhere_or_has_a_gap() {
     }
     rig.disk.lose(&segment_name(needed));
     assert!(matches!(plan(&rig.disk), Err(StorageError::Missing { .. })));
+}
+
+#[test]
+fn a_purge_keeps_the_history_that_the_archive_lacks() {
+    let mut rig = retaining(0);
+    let zxids: Vec<Zxid> = (0..7).map(|_| grow(&mut rig)).collect();
+    let plan = plan_purge(&mut rig.disk.clone(), &mut rig.disk.clone(), 3, Some(zxids[2])).expect("a valid log");
+    let snapshots = |files: &[FileEntry]| files.iter().filter_map(|file| snapshot_zxid(&file.name)).collect::<Vec<_>>();
+    assert_eq!([snapshots(&plan.files), snapshots(&plan.held)], [&zxids[..2], &zxids[2..4]]);
+    assert!(plan.files.iter().any(|file| file.name.starts_with("log.")), "{plan:?}");
+    plan.files.iter().for_each(|file| rig.disk.lose(&file.name));
+    assert_eq!(rig.records(zxids[2]), (zxids[2].0 + 1..rig.next).collect::<Vec<_>>());
 }
