@@ -3,7 +3,6 @@
 use std::error::Error as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -178,7 +177,10 @@ impl Store for BucketStore {
             // `object_store` also reports each 409 so, which may only mean that another request was under way.
             match self.read(name, 1) {
                 Ok(Some(_)) | Err(StoreError { cause: Cause::Offline, .. }) => return Ok(Created::Exists),
-                Ok(None) if retries < RETRIES_MAX => thread::sleep(CONFLICT_PAUSE * (1 << retries)),
+                Ok(None) if retries < RETRIES_MAX => self.request("write", name, async |_, _| {
+                    tokio::time::sleep(CONFLICT_PAUSE * (1 << retries)).await;
+                    Ok(())
+                })?,
                 Ok(None) => return Err(self.failed("write", name, self.cloud.without_secrets(describe(&refusal)))),
                 Err(error) => return Err(error),
             }
