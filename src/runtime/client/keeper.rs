@@ -1,6 +1,7 @@
 //! The client's methods that use ClickHouse Keeper's extensions if the server has them, and ordinary requests if not.
 
 use std::collections::VecDeque;
+use std::iter;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
@@ -11,16 +12,19 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::jute::{DecodeError, Reader};
 use zoo_core::wire::keeper::{FEATURE_FLAGS_PATH, Features, SubtreeRequest};
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::request::CreateRequest;
+use zoo_core::wire::request::{CreateRequest, PathWatchRequest};
+use zoo_core::wire::stat::Stat;
 
 use super::error::{Error, ErrorKind};
 use super::handle::Client;
-use super::multi::{Op, PendingMulti};
+use super::multi::Op;
 use super::ops::{decode_data, decode_strings, none_if};
 
-/// The default number of deletes per multi, and the number of multis in flight, as in Apache's `ZKUtil.deleteInBatch`.
+/// The default number of operations per multi, as in Apache's `ZKUtil.deleteInBatch`.
 const BATCH_LEN: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
-const BATCHES_IN_FLIGHT_MAX: usize = 10;
+
+/// A znode's path, and the zxid of its creation.
+type Found = (String, Zxid);
 
 /// # Subtrees and conditional writes
 ///
@@ -62,7 +66,10 @@ impl Client {
         })?;
         match listed {
             Some(paths) => Ok(paths.iter().map(|path| self.shared.servers.client_path(path).to_owned()).collect()),
-            None => self.walk(path, &[ErrorCode::NO_NODE, ErrorCode::NO_AUTH]),
+            None => {
+                let all = self.walk(path, &[ErrorCode::NO_NODE, ErrorCode::NO_AUTH])?;
+                Ok(all.into_iter().skip(1).map(|(path, _)| path).collect())
+            }
         }
     }
 
@@ -86,30 +93,52 @@ impl Client {
         }
     }
 
-    /// Lists a subtree, and deletes it with multis of `batch_len` znodes. After an error, a part of it may be gone.
+    /// Lists a subtree, and deletes it with multis of up to `batch_len` znodes. After an error, a part of it may be gone.
     /// With the extensions, this also works if a znode has more children than the server can list.
+    ///
+    /// It fails with [`ErrorCode::BAD_VERSION`] if a listed znode has been deleted and created again, and keeps the new
+    /// one. Without the extensions, that can go unnoticed during the last round trip.
     pub fn delete_in_batches(&self, path: &str, batch_len: NonZeroUsize) -> Result<(), Error> {
-        let below = loop {
+        let all = loop {
             match self.walk(path, &[ErrorCode::NO_NODE]) {
                 Err(error) if error.code() == Some(ErrorCode::SYSTEM_ERROR) => {
                     if !self.delete_by_pages(error.path().unwrap_or(path), batch_len)? {
                         return Err(error);
                     }
                 }
-                below => break below?,
+                all => break all?,
             }
         };
-        let leaves_first = below.iter().rev().map(String::as_str).chain([path]);
-        let deletes: Vec<_> = leaves_first.map(|path| Op::delete(path, None)).collect();
-        let wait = |batch: PendingMulti<'_>| batch.wait().map(drop);
-        let mut in_flight = VecDeque::new();
-        for batch in deletes.chunks(batch_len.get()) {
-            if in_flight.len() >= BATCHES_IN_FLIGHT_MAX {
-                in_flight.pop_front().map_or(Ok(()), wait)?;
+        let can_check = self.server_has(Features::CHECK_STAT).map_err(|kind| Error::new("delete", Some(path), kind))?;
+        // Each delete then comes with a check.
+        let len = if can_check { batch_len.get().div_ceil(2) } else { batch_len.get() };
+        all.rchunks(len).try_for_each(|batch| self.delete_found(&all[0], batch, can_check))
+    }
+
+    /// Deletes a batch from its end, unless one of its znodes or the `top` of the subtree has been created again.
+    fn delete_found(&self, top: &Found, batch: &[Found], can_check: bool) -> Result<(), Error> {
+        self.sync(&top.0)?;
+        let ask = |(path, _): &Found| {
+            self.on_path("delete", path, |at| {
+                let request = PathWatchRequest { path: at.into(), watch: false };
+                self.submit(OpCode::EXISTS, None, &|out| request.encode(out))
+            })
+        };
+        let asked = || iter::once(top).chain(batch.iter().rev());
+        let (tickets, mut ops) = (asked().map(ask).collect::<Result<Vec<_>, _>>()?, Vec::new());
+        for (index, ((path, czxid), ticket)) in asked().zip(tickets).enumerate() {
+            let failed = |kind| Error::new("multi: delete", Some(path), kind);
+            let stat = ticket.wait().and_then(|body| Ok(Stat::decode(&mut Reader::new(&body))?));
+            match none_if(ErrorCode::NO_NODE, stat).map_err(failed)? {
+                None => {}
+                Some(stat) if stat.czxid != *czxid => return Err(failed(ErrorCode::BAD_VERSION.into())),
+                Some(_) => {
+                    ops.extend(can_check.then(|| Op::check_same(path, *czxid)));
+                    ops.extend((index > 0).then(|| Op::delete(path, None)));
+                }
             }
-            in_flight.push_back(self.submit_multi(batch)?);
         }
-        in_flight.into_iter().try_for_each(wait)
+        if ops.is_empty() { Ok(()) } else { self.multi(&ops).map(drop) }
     }
 
     /// Deletes children of a znode whose list is too large for the server, until less than a page is left. Returns whether it
@@ -130,20 +159,18 @@ impl Client {
         }
     }
 
-    /// Lists the descendants of `root` with one request each. Omits those that fail with one of the `skipped` errors.
-    fn walk(&self, root: &str, skipped: &[ErrorCode]) -> Result<Vec<String>, Error> {
-        let below = |parent: &str| -> Result<VecDeque<String>, Error> {
-            Ok(self.children(parent)?.iter().map(|name| format!("{}/{name}", parent.trim_end_matches('/'))).collect())
-        };
-        let (mut open, mut paths) = (below(root)?, Vec::new());
+    /// Lists `root` and its descendants with one request each. Omits the descendants that fail with a `skipped` error.
+    fn walk(&self, root: &str, skipped: &[ErrorCode]) -> Result<Vec<Found>, Error> {
+        let (mut open, mut all) = (VecDeque::from([root.to_owned()]), Vec::new());
         while let Some(path) = open.pop_front() {
-            match below(&path) {
-                Err(error) if error.code().is_some_and(|code| skipped.contains(&code)) => continue,
-                children => open.extend(children?),
-            }
-            paths.push(path);
+            let (names, stat) = match self.children_and_stat(&path) {
+                Err(error) if path != root && error.code().is_some_and(|code| skipped.contains(&code)) => continue,
+                listed => listed?,
+            };
+            open.extend(names.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
+            all.push((path, stat.czxid));
         }
-        Ok(paths)
+        Ok(all)
     }
 
     /// Sends a request for up to `limit` znodes of the subtree at `at`. Returns `None` if the server lacks the feature.

@@ -1,9 +1,12 @@
 //! Several operations in one request: atomic writes, and reads that all see the same state of the tree.
 
+use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::time::WallTime;
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::create_mode::CreateMode;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::jute::{DecodeError, Reader};
+use zoo_core::wire::keeper::KeeperWrite;
 use zoo_core::wire::multi::{MultiHeader, MultiOp, encode_multi};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::path::InvalidPath;
@@ -14,6 +17,21 @@ use super::connect_string::ConnectString;
 use super::error::{Error, ErrorKind};
 use super::handle::{Client, Ticket};
 use super::ops::{ANY_VERSION, decode_data, decode_strings};
+
+/// In `checkStat`, -1 matches every value.
+const ANY_STAT: Stat = Stat {
+    czxid: Zxid(-1),
+    mzxid: Zxid(-1),
+    pzxid: Zxid(-1),
+    ctime: WallTime(-1),
+    mtime: WallTime(-1),
+    version: -1,
+    cversion: -1,
+    aversion: -1,
+    ephemeral_owner: SessionId(-1),
+    data_length: -1,
+    num_children: -1,
+};
 
 /// One operation of a [`Client::multi`]. The constructors take the same arguments as the client's methods, but
 /// borrow the data.
@@ -29,6 +47,7 @@ enum Action<'a> {
     Set { data: &'a [u8], version: i32 },
     Delete { version: i32 },
     Check { version: i32 },
+    CheckSame { czxid: Zxid },
 }
 
 impl<'a> Op<'a> {
@@ -68,6 +87,11 @@ impl<'a> Op<'a> {
         Self { path, action: Action::Check { version: expected_version.unwrap_or(ANY_VERSION) } }
     }
 
+    /// Fails the multi unless the znode is the one that was created at `czxid`. It needs Keeper's `checkStat`.
+    pub(super) const fn check_same(path: &'a str, czxid: Zxid) -> Self {
+        Self { path, action: Action::CheckSame { czxid } }
+    }
+
     fn to_request(&self, servers: &ConnectString) -> Result<MultiOp<'_>, InvalidPath> {
         let path = || servers.server_path(self.path).map(Into::into);
         Ok(match self.action {
@@ -80,6 +104,10 @@ impl<'a> Op<'a> {
             }
             Action::Delete { version } => MultiOp::Delete(PathVersionRequest { path: path()?, version }),
             Action::Check { version } => MultiOp::Check(PathVersionRequest { path: path()?, version }),
+            Action::CheckSame { czxid } => {
+                let request = PathVersionRequest { path: path()?, version: ANY_VERSION };
+                MultiOp::KeeperWrite(KeeperWrite::CheckStat(request, Box::new(Stat { czxid, ..ANY_STAT })))
+            }
         })
     }
 
@@ -88,7 +116,7 @@ impl<'a> Op<'a> {
             Action::Create { .. } => "multi: create",
             Action::Set { .. } => "multi: set",
             Action::Delete { .. } => "multi: delete",
-            Action::Check { .. } => "multi: check",
+            Action::Check { .. } | Action::CheckSame { .. } => "multi: check",
         };
         Error::new(operation, Some(self.path), kind)
     }
@@ -204,7 +232,7 @@ fn decode_outcomes(body: &mut Reader<'_>) -> Result<Vec<MultiOutcome>, DecodeErr
             }
             OpCode::DELETE => MultiOutcome::Deleted,
             OpCode::SET_DATA => MultiOutcome::Set(Stat::decode(body)?),
-            OpCode::CHECK => MultiOutcome::Checked,
+            OpCode::CHECK | OpCode::CHECK_STAT => MultiOutcome::Checked,
             OpCode::GET_DATA => {
                 decode_data(body).map(|(data, stat)| MultiOutcome::Data(data.unwrap_or_default(), stat))?
             }
