@@ -17,6 +17,7 @@ use super::runner::{self, Failure};
 use super::{hlog, sweep};
 use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::logging::print_text;
+use crate::common::terminal;
 
 const WEEK: Duration = Duration::from_secs(7 * 86_400);
 
@@ -24,7 +25,7 @@ const WEEK: Duration = Duration::from_secs(7 * 86_400);
 pub(super) fn run(args: &LoadArgs, servers: &ServerArgs, connect: &ConnectArgs) -> Result<bool, Failure> {
     let args = &mut LoadArgs { hosts: servers.connect_string(), ..args.clone() };
     let hosts = check(args)?;
-    let show = |text: &str| if args.json { eprint!("{text}") } else { print_text(text) };
+    let show = |text: &str| if args.json { eprint!("{}", terminal::lines(text)) } else { print_text(text) };
     let credentials = connect.credentials().map_err(Failure::Usage)?;
     let stop = Arc::new(AtomicBool::new(false));
     let asked = Arc::clone(&stop);

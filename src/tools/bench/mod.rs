@@ -54,6 +54,8 @@ use std::process::ExitCode;
 
 pub(crate) use args::{BenchArgs, reject_unused_options};
 
+use crate::common::logging::print_error;
+
 /// There were errors or wrong answers, or the run failed.
 const EXIT_BAD: u8 = 1;
 /// The command line is wrong.
@@ -71,7 +73,7 @@ pub(crate) fn run(args: &BenchArgs) -> ExitCode {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(EXIT_BAD),
         Err(failure) => {
-            eprintln!("zoo-server bench: {failure}");
+            print_error(format_args!("zoo-server bench: {failure}"));
             ExitCode::from(match failure {
                 runner::Failure::Usage(_) => EXIT_USAGE,
                 runner::Failure::Run(_) => EXIT_BAD,

@@ -10,6 +10,8 @@ use zoo_core::wire::acl::{AclList, Perms};
 use zoo_core::wire::txn::{CreateKind, SubTxn, Txn, TxnRecord};
 use zoo_runtime::admin::iso_time;
 
+use crate::common::terminal;
+
 /// Selects whether to show the data itself or only its length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Data {
@@ -86,14 +88,14 @@ pub(super) fn data_text(bytes: Option<&[u8]>, data: Data) -> String {
     }
 }
 
-/// Formats an ACL as zkCli does: comma-separated `scheme:id:perms`.
+/// Formats an ACL as zkCli does: comma-separated `scheme:id:perms`. A client chooses the ids, so they are escaped.
 pub(super) fn acl_text(list: &AclList<'_>) -> String {
     if list.is_empty() {
         return "none".to_owned();
     }
     let entries: Vec<_> =
         list.iter().map(|acl| format!("{}:{}:{}", acl.id.scheme, acl.id.id, perms_text(acl.perms))).collect();
-    entries.join(",")
+    terminal::one_line(&entries.join(",")).into_owned()
 }
 
 fn perms_text(perms: Perms) -> String {

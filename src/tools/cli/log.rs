@@ -20,6 +20,7 @@ use super::args::{InspectArgs, LogCommand, LogDumpArgs};
 use super::describe::{self, Data};
 use super::folder::{LogFile, Target};
 use super::{EXIT_CONFIG, EXIT_FAILED, print_error};
+use crate::common::terminal;
 
 pub(super) fn run(command: &LogCommand) -> ExitCode {
     let mut out = io::BufWriter::new(io::stdout().lock());
@@ -28,6 +29,11 @@ pub(super) fn run(command: &LogCommand) -> ExitCode {
         LogCommand::Verify(args) => verify(args, &mut out),
     };
     finish(result, &mut out)
+}
+
+/// Prints text or JSON, in which the files may have put control characters.
+pub(super) fn print_line(out: &mut impl Write, text: impl fmt::Display) -> io::Result<()> {
+    writeln!(out, "{}", terminal::lines(&text.to_string()))
 }
 
 /// Flushes the output, reports any error and returns the exit code.
@@ -94,9 +100,9 @@ fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
                     return;
                 }
                 written = if args.inspect.json {
-                    writeln!(out, "{}", item_json(&file, &item, data))
+                    print_line(out, item_json(&file, &item, data))
                 } else {
-                    writeln!(out, "{}", item_text(&file, &item, data))
+                    print_line(out, item_text(&file, &item, data))
                 };
             })
             .map_err(|error| error.to_string())?;
@@ -186,9 +192,9 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
             log.scan(&mut disk, &mut |item| record_item(&mut found, item)).map_err(|error| error.to_string())?;
         is_valid &= found.damage.is_empty();
         if args.json {
-            writeln!(out, "{}", found_json(&file, &found))?;
+            print_line(out, found_json(&file, &found))?;
         } else {
-            write!(out, "{}", found_text(&file, &found))?;
+            print_line(out, found_text(&file, &found).trim_end())?;
         }
     }
     // The log may have gaps even if each file is intact: a file may be missing or truncated.
@@ -200,12 +206,12 @@ fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {
             let problem = verified.as_ref().err();
             let digests = verified.as_ref().is_ok_and(|verified| verified.is_digest_checked);
             let item = json!({ "item": "log", "sound": is_valid, "problem": problem, "digests_checked": digests });
-            writeln!(out, "{item}")?;
+            print_line(out, item)?;
         } else {
             match verified {
                 Ok(verified) if is_valid => writeln!(out, "the log is valid: {verified}")?,
                 Ok(_) => writeln!(out, "the log is CORRUPTED")?,
-                Err(problem) => writeln!(out, "the log is CORRUPTED: {problem}")?,
+                Err(problem) => print_line(out, format_args!("the log is CORRUPTED: {problem}"))?,
             }
         }
     }

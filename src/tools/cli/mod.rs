@@ -35,14 +35,17 @@ mod top;
 mod transfer;
 mod unprotected;
 
+use std::borrow::Cow;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory, FromArgMatches};
 
 use args::{Cli, Command, RunArgs};
 pub use fault::FaultInjection;
 
 use crate::common::logging::{self, print_error};
+use crate::common::secrets;
 use crate::{bench, shell};
 
 /// The server failed while it ran, or a command found something wrong.
@@ -84,6 +87,13 @@ fn parse(fault_injection: FaultInjection) -> Cli {
     let matches = shell::parse_with_zkcli(help::arranged(command), std::env::args_os());
     matches.and_then(|matches| checked(&matches)).unwrap_or_else(|mut error| {
         help::suggest_backup(&Cli::command(), &mut error);
+        if error.kind() == ErrorKind::UnknownArgument
+            && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
+            && let Cow::Owned(masked) = secrets::quoted(word)
+        {
+            error.insert(ContextKind::InvalidArg, ContextValue::String(masked));
+            error.remove(ContextKind::Suggested);
+        }
         // clap quotes an invalid value.
         let text = error.to_string();
         let masked = crate::config::without_secrets(&text);

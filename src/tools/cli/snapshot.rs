@@ -12,7 +12,7 @@ use zoo_core::wire::session_key::SessionKey;
 use super::args::{InspectArgs, SnapshotCommand, SnapshotDumpArgs};
 use super::describe::{self, Data};
 use super::folder::Target;
-use super::log::{Problem, finish};
+use super::log::{Problem, finish, print_line};
 
 /// The number by which a znode refers to the open ACL (`world:anyone`). Snapshots do not store that ACL itself.
 const OPEN_LIST: u32 = u32::MAX;
@@ -39,9 +39,9 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
         .scan(&mut disk, &mut |item| {
             if written.is_ok() && !matches!(item, SnapshotItem::Frame { .. }) {
                 written = if args.inspect.json {
-                    writeln!(out, "{}", item_json(&file, &item, data))
+                    print_line(out, item_json(&file, &item, data))
                 } else {
-                    writeln!(out, "{}", item_text(&file, &item, data))
+                    print_line(out, item_text(&file, &item, data))
                 };
             }
         })
@@ -147,14 +147,14 @@ pub(super) fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, P
             value["whole"] = json!(whole);
             value["len"] = json!(len);
             value["damaged"] = json!(damage.map(|(offset, what)| json!({ "offset": offset, "what": what })));
-            writeln!(out, "{value}")?;
+            print_line(out, value)?;
             continue;
         }
         let info = header.map(|info| format!(": {}", info_text(&info))).unwrap_or_default();
         match damage {
             None if whole => writeln!(out, "{file}{info}, intact")?,
             None => writeln!(out, "{file}{info}, INCOMPLETE")?,
-            Some((offset, what)) => writeln!(out, "{file}{info}, DAMAGED at {offset}: {what}")?,
+            Some((offset, what)) => print_line(out, format_args!("{file}{info}, DAMAGED at {offset}: {what}"))?,
         }
     }
     Ok(all_whole)

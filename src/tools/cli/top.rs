@@ -21,16 +21,13 @@ use super::survey::SurveyArgs;
 use super::survey::admin::{Members, NAME_MEMBERS};
 use crate::common::columns::{aligned, grouped, printable, size};
 use crate::common::election;
-use crate::common::logging::print_text;
+use crate::common::logging::{print_screen, print_text};
 use crate::common::units::{count_in, parse_duration};
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
 
 /// A smaller share may rest on a single sample.
 const SHARE_MIN: f64 = 0.005;
-
-/// Moves the cursor home, and erases the screen.
-const CLEAR: &str = "\x1b[H\x1b[2J";
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -128,7 +125,7 @@ fn show_live(args: TopArgs) -> Result<ExitCode, Failure> {
             Event::Load(load) => {
                 let (top, missing) = (*load)?;
                 is_complete = missing.is_empty();
-                print_text(&format!("{CLEAR}{}", printable(&fitted(|rows| lines(&top, &missing, sort, rows), rows))));
+                print_screen(&printable(&fitted(|rows| lines(&top, &missing, sort, rows), rows)));
             }
             Event::Quit => break,
             Event::Signal(signal) => {

@@ -1,5 +1,7 @@
 //! Formats tables and figures for the terminal.
 
+use super::terminal;
+
 /// One line for each row, with aligned columns.
 pub(crate) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
@@ -10,11 +12,9 @@ pub(crate) fn aligned(rows: &[Vec<String>]) -> Vec<String> {
     rows.iter().map(line).collect()
 }
 
-/// Joins lines that hold text from a server. Control characters are replaced, so that it cannot send escape sequences.
+/// Joins lines that hold text from a server. That text can neither add a line nor control the terminal.
 pub(crate) fn printable(lines: &[String]) -> String {
-    // The others would reverse the direction of the text.
-    let is_unsafe = |own: char| own.is_control() || matches!(own, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    lines.iter().map(|line| line.replace(is_unsafe, "?") + "\n").collect()
+    lines.iter().map(|line| format!("{}\n", terminal::one_line(line))).collect()
 }
 
 /// Adds thousands separators: 1234567 becomes 1,234,567.

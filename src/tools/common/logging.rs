@@ -22,6 +22,7 @@ use zoo_runtime::os::{clock, executor};
 
 use super::log_args::{LogArgs, LogFormat};
 use super::log_limit::LogLimit;
+use super::terminal;
 use crate::config::without_secrets;
 
 /// Maximum size of buffered output. It holds the lines of 5,000 sessions that expire at once.
@@ -36,8 +37,9 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
-    let filter =
-        quiet_libraries(parse_filter(&args.log_level)?).with_target(executor::NOISY_LOG_TARGET, LevelFilter::OFF);
+    // The shell's line editor logs each key, also those of a password.
+    let silent = [executor::NOISY_LOG_TARGET, "rustyline"].map(|target| (target, LevelFilter::OFF));
+    let filter = quiet_libraries(parse_filter(&args.log_level)?).with_targets(silent);
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;
@@ -117,7 +119,7 @@ pub(crate) fn print_error_with(text: impl Display, fields: &[(&str, String)]) {
     } else {
         format!("{text}\n")
     };
-    WAITING.push(&line);
+    WAITING.push(&terminal::lines(&line));
 }
 
 /// Logs the number of lines that the rate limit has suppressed. Then waits, for a limited time, until all output is
@@ -164,7 +166,7 @@ impl Shared {
         let mut waiting = self.lock();
         if !waiting.has_writer {
             let _ = io::stderr().write_all(line);
-        } else if waiting.bytes.len() + line.len() > WAITING_BYTES_MAX {
+        } else if waiting.bytes.len() >= WAITING_BYTES_MAX {
             waiting.dropped += 1;
         } else {
             waiting.bytes.extend_from_slice(line);
@@ -212,21 +214,27 @@ impl Write for Line {
 
 /// Escapes the control characters within `line`. An error may quote a peer, which could otherwise forge a line.
 fn as_one_line(line: &str) -> Cow<'_, str> {
-    let content = line.strip_suffix('\n').unwrap_or(line);
-    if !content.contains(char::is_control) {
-        return line.into();
+    match terminal::one_line(line.strip_suffix('\n').unwrap_or(line)) {
+        Cow::Borrowed(_) => line.into(),
+        Cow::Owned(escaped) => (escaped + "\n").into(),
     }
-    // This form is also valid in JSON.
-    let escaped =
-        |letter: char| if letter.is_control() { format!("\\u{:04x}", u32::from(letter)) } else { letter.into() };
-    content.chars().map(escaped).chain(["\n".to_owned()]).collect()
 }
 
 /// The first error of a write to standard output.
 static LOST_OUTPUT: OnceLock<io::Error> = OnceLock::new();
 
-/// Writes to standard output, and adds no newline. An error is only noted, because a closed output must not stop the server.
+/// Writes to standard output, and adds no newline. Control characters are escaped. An error is only noted, because a
+/// closed output must not stop the server.
 pub(crate) fn print_text(text: &str) {
+    print_unescaped(&terminal::lines(text));
+}
+
+/// Like [`print_text`], on a cleared terminal.
+pub(crate) fn print_screen(text: &str) {
+    print_unescaped(&format!("\x1b[H\x1b[2J{}", terminal::lines(text)));
+}
+
+fn print_unescaped(text: &str) {
     let mut out = io::stdout().lock();
     note_output(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
 }

@@ -6,11 +6,14 @@ pub(crate) mod copy;
 pub(crate) mod election;
 #[cfg(test)]
 pub(crate) mod generated;
+pub(crate) mod json;
 pub(crate) mod log_args;
 mod log_limit;
 pub(crate) mod logging;
 pub(crate) mod parallel;
 pub(crate) mod progress;
 pub(crate) mod restart;
+pub(crate) mod secrets;
 pub(crate) mod setting;
+pub(crate) mod terminal;
 pub(crate) mod units;

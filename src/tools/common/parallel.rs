@@ -1,5 +1,6 @@
 //! Sends the requests for many znodes at once.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use zoo_runtime::client::Error;
@@ -37,4 +38,21 @@ pub(crate) fn each<T: Sync, U: Send>(
         all.extend(in_parallel(batch, &map)?);
     }
     Ok(all)
+}
+
+/// Like [`each`], for writes, whose results matter after an error too. Once a result `stops` the work, the items that
+/// have not been started get `None`.
+pub(crate) fn each_until<T: Sync, U: Send>(
+    what: &str,
+    items: &[T],
+    write: impl Fn(&T) -> U + Sync,
+    stops: impl Fn(&U) -> bool + Sync,
+) -> Vec<Option<U>> {
+    let is_stopped = AtomicBool::new(false);
+    let results = each(what, items, |item| {
+        let result = (!is_stopped.load(Ordering::Relaxed)).then(|| write(item));
+        is_stopped.fetch_or(result.as_ref().is_some_and(&stops), Ordering::Relaxed);
+        Ok(result)
+    });
+    results.expect("no item fails")
 }

@@ -10,12 +10,15 @@ use zoo_core::wire::stat::Stat;
 
 use super::failure::Failure;
 use super::print;
+use crate::common::terminal;
 
 /// The output of one command, as text and as JSON fields. The field names are a public interface: `zoo-server shell
 /// --help` lists them.
 #[derive(Debug, Default, PartialEq)]
 pub(super) struct Answer {
     text: Vec<u8>,
+    /// The text for a terminal.
+    shown: String,
     fields: Map<String, Value>,
     exit: u8,
 }
@@ -39,19 +42,30 @@ impl Answer {
         Self::default().field("path", path)
     }
 
-    /// Adds a line to the text.
+    /// Adds one line to the text.
     pub(super) fn line(self, line: impl Display) -> Self {
-        self.bytes(line.to_string().as_bytes())
+        let line = line.to_string();
+        self.add(line.as_bytes(), &terminal::one_line(&line)).raw(b"\n")
     }
 
-    /// Adds a line that need not be UTF-8.
-    pub(super) fn bytes(self, line: &[u8]) -> Self {
-        self.raw(line).raw(b"\n")
+    /// Adds lines that the shell has made itself.
+    pub(super) fn lines(self, text: impl Display) -> Self {
+        text.to_string().split('\n').fold(self, Self::line)
     }
 
-    /// Adds bytes without a line ending.
-    pub(super) fn raw(mut self, bytes: &[u8]) -> Self {
-        self.text.extend_from_slice(bytes);
+    /// Adds a znode's data, and a line ending.
+    pub(super) fn bytes(self, data: &[u8]) -> Self {
+        self.raw(data).raw(b"\n")
+    }
+
+    /// Adds data without a line ending.
+    pub(super) fn raw(self, data: &[u8]) -> Self {
+        self.add(data, &terminal::data(data))
+    }
+
+    fn add(mut self, text: &[u8], shown: &str) -> Self {
+        self.text.extend_from_slice(text);
+        self.shown += shown;
         self
     }
 
@@ -69,7 +83,7 @@ impl Answer {
 
     /// Adds a stat to the JSON object. Also adds it to the text if the user asked for the stat.
     pub(super) fn stat(self, stat: &Stat, is_asked_for: bool) -> Self {
-        let answer = if is_asked_for { self.line(print::stat(stat)) } else { self };
+        let answer = if is_asked_for { self.lines(print::stat(stat)) } else { self };
         let hex = |number: i64| format!("0x{number:x}");
         answer.field(
             "stat",
@@ -91,7 +105,7 @@ impl Answer {
 
     /// Adds an ACL to both forms of the answer: the text and the JSON object.
     pub(super) fn acl(self, entries: &[Acl<'_>]) -> Self {
-        let answer = if entries.is_empty() { self } else { self.line(print::acl(entries)) };
+        let answer = print::acl(entries).fold(self, Self::line);
         let entry = |entry: &Acl<'_>| {
             let perms = print::perms(entry.perms);
             json!({ "scheme": entry.id.scheme, "id": entry.id.id, "perms": perms })
@@ -102,6 +116,11 @@ impl Answer {
     /// The text, including line endings; empty if the command prints nothing.
     pub(super) fn text(&self) -> &[u8] {
         &self.text
+    }
+
+    /// Like [`Self::text`], with the control characters of names, data and ids escaped.
+    pub(super) fn shown(&self) -> &str {
+        &self.shown
     }
 
     /// Returns the JSON object, with the command's name added.

@@ -21,7 +21,7 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   get                            path, data, data_base64, stat
   set, setAcl, stat              path, stat
   ls                             path, children, stat; with -R path, paths
-  getAcl                         path, acl: [{scheme, id, perms}], stat
+  getAcl                         path, acl: [{scheme, id, perms}], stat; with -R path, znodes: [{path, acl, stat}]
   getAllChildrenNumber           path, number
   getEphemerals, find            path, paths
   du                             path, subtrees: [{path, bytes, znodes}]

@@ -3,7 +3,6 @@
 //! On some errors, such as a non-numeric version, zkCli exits with a stack trace. The commands here fail with an error
 //! message in those cases.
 
-use std::num::NonZeroUsize;
 use std::ops::RangeInclusive;
 
 use base64::Engine;
@@ -14,13 +13,15 @@ use zoo_runtime::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, E
 
 use super::answer::Answer;
 use super::context::Context;
-use super::failure::{Failure, keeper_message};
+use super::failure::Failure;
 use super::options::{OptionSpec, Parsed, flag, unexpected, value};
 use super::screen::Form;
 use super::walk::{depth_first, get_data, list_children};
-use super::{ensemble, help, lock, print, quota, search, subtree, watch};
+use super::{acl, ensemble, help, lock, print, quota, removal, search, subtree, watch};
 use crate::common::copy::parent;
-use crate::common::units::{count_in, parse_duration};
+use crate::common::secrets;
+use crate::common::units::parse_duration;
+use crate::text_file::{self, Charset};
 
 pub(super) struct Command {
     pub(super) name: &'static str,
@@ -41,7 +42,10 @@ impl Command {
     pub(super) fn run(&self, context: &Context<'_>, line: &[String]) -> Result<Answer, Failure> {
         let parsed = Parsed::parse(self.options, line).map_err(|problem| {
             let may_be_misplaced = !context.invocation.zkcli && problem.starts_with("Unrecognized option: --");
-            if may_be_misplaced {
+            if matches!(self.name, "addauth" | "lock") {
+                // The word may be a password.
+                self.usage()
+            } else if may_be_misplaced {
                 format!("{problem}. Put the shell's own options before the command.")
             } else {
                 problem
@@ -58,10 +62,20 @@ impl Command {
         (self.run)(context, &parsed)
     }
 
+    /// The arguments, if the command has a use for each.
+    pub(super) fn understood(&self, line: &[String]) -> Option<Parsed> {
+        let parsed = Parsed::parse(self.options, line).ok();
+        parsed.filter(|it| it.words.len() + usize::from(it.has("f")) <= *self.words.end())
+    }
+
     /// Rejects the arguments and options that zkCli ignores.
     fn check_all_is_used(&self, parsed: &Parsed, words_max: usize) -> Result<(), String> {
         if let Some(word) = parsed.words.get(words_max) {
-            return Err(unexpected(if self.name == "addauth" { "a word after the credentials" } else { word }));
+            let may_be_secret = match self.name {
+                "create" | "setAcl" => parsed.words[1..words_max].last().is_some_and(|acl| secrets::is_in_acl(acl)),
+                name => name == "addauth",
+            };
+            return Err(unexpected(if may_be_secret { "a word after the credentials" } else { word }));
         }
         for (_, options) in EXCLUSIVE.iter().filter(|(name, _)| *name == self.name) {
             if let [one, other, ..] = options.iter().filter(|it| parsed.has(it)).collect::<Vec<_>>()[..] {
@@ -109,7 +123,7 @@ pub(super) const COMMANDS: &[Command] = &[
         syntax: "path [-b batch size]",
         options: &[value("b")],
         words: 1..=1,
-        run: delete_all,
+        run: removal::delete_all,
     },
     Command {
         name: "delquota",
@@ -140,7 +154,7 @@ pub(super) const COMMANDS: &[Command] = &[
         words: 1..=1,
         run: get,
     },
-    Command { name: "getAcl", syntax: "[-s] path", options: &[flag("s")], words: 1..=1, run: get_acl },
+    Command { name: "getAcl", syntax: "[-s] [-R] path", options: &[flag("s"), flag("R")], words: 1..=1, run: acl::get },
     Command { name: "getAllChildrenNumber", syntax: "path", options: &[], words: 1..=1, run: get_all_children_number },
     Command { name: "getEphemerals", syntax: "path", options: &[], words: 0..=1, run: get_ephemerals },
     Command { name: "listquota", syntax: "path", options: &[], words: 1..=1, run: quota::list },
@@ -198,7 +212,7 @@ pub(super) const COMMANDS: &[Command] = &[
         syntax: "[-s] [-v version] [-R] path acl",
         options: &[flag("s"), value("v"), flag("R")],
         words: 2..=2,
-        run: set_acl,
+        run: acl::set,
     },
     Command {
         name: "setquota",
@@ -280,6 +294,10 @@ fn add_watch(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> 
 }
 
 fn add_auth(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
+    // A server would log these credentials as an unknown scheme.
+    if parsed.words[0].contains(':') {
+        return Err("Put the scheme and a space before the credentials, as in: addauth digest USER:PASSWORD".into());
+    }
     let auth = parsed.words.get(1).map_or(&[][..], |auth| auth.as_bytes());
     context.client.add_auth(&parsed.words[0], auth)?;
     Ok(Answer::default())
@@ -327,7 +345,7 @@ fn create_mode(parsed: &Parsed) -> Result<CreateMode, Failure> {
 fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let (client, path, mode) = (context.client, &parsed.words[0], create_mode(parsed)?);
     let (data, rest) = data_and_rest(context, parsed)?;
-    let acl = rest.first().map_or(AclList::OPEN, |text| read_acl(context, text));
+    let acl = rest.first().map_or(AclList::OPEN, |text| acl::parse(context, text));
     let create = || match parsed.has("i") {
         true => client.create_if_absent_with(path, data.as_deref(), mode, &acl).map(|()| None),
         false => client.create_nullable(path, data.as_deref(), mode, &acl).map(Some),
@@ -363,16 +381,6 @@ fn write_failure(error: Error, data: &[u8]) -> Failure {
     failure
 }
 
-fn read_acl(context: &Context<'_>, text: &str) -> AclList<'static> {
-    let mut is_valid = true;
-    let entries = print::parse_acl(text, |complaint| {
-        is_valid = false;
-        context.screen.print_error(complaint);
-    });
-    // The server refuses an empty ACL. zkCli sends the valid part, which can lock the owner out.
-    AclList::from_entries(entries.iter().take(if is_valid { usize::MAX } else { 0 }))
-}
-
 /// The version in `-v`, or in a further word, as in ZooKeeper 3.4. zkCli ignores that word.
 fn expected_version(parsed: &Parsed, further: &[String]) -> Result<Option<i32>, Failure> {
     match (parsed.number("v")?, further) {
@@ -390,29 +398,6 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     }
     context.client.delete(&parsed.words[0], expected_version(parsed, &parsed.words[1..])?)?;
     Ok(Answer::default())
-}
-
-/// Deletes a subtree: atomically if the server can, and in batches if it cannot or if `-b` is given.
-fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let (client, path) = (context.client, &parsed.words[0]);
-    let deleted = match parsed.value("b") {
-        // As in zkCli, a missing znode is an error.
-        None => client.get_nullable(path).and_then(|_| client.delete_recursive(path)),
-        Some(text) => {
-            let len: i64 = text
-                .parse()
-                .or_else(|_| count_in(1..=u32::MAX)(text).map(i64::from))
-                .map_err(|_| Failure::from("-b argument must be an int value"))?;
-            let len = usize::try_from(len).ok().and_then(NonZeroUsize::new);
-            client.delete_in_batches(path, len.unwrap_or(NonZeroUsize::MIN))
-        }
-    };
-    deleted.map(|()| Answer::default()).map_err(|error| match error.kind() {
-        ErrorKind::Code(_) if error.operation().starts_with("multi") => {
-            "Failed to delete some node(s) in the subtree!".into()
-        }
-        _ => error.into(),
-    })
 }
 
 /// Whether the command should set a watch. The user requests one with `-w` or with a second argument. That argument is
@@ -435,19 +420,13 @@ fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let answer = if parsed.has("raw") {
         answer.raw(data.as_deref().unwrap_or_default())
     } else if parsed.has("x") {
-        answer.line(print::hex_dump(bytes))
+        answer.lines(print::hex_dump(bytes))
     } else if parsed.has("b") {
         answer.line(BASE64.encode(bytes))
     } else {
         answer.bytes(bytes)
     };
     Ok(answer.stat(&stat, parsed.has("s")))
-}
-
-fn get_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let path = &parsed.words[0];
-    let (entries, stat) = context.client.get_acl(path)?;
-    Ok(Answer::of(path).acl(&entries).stat(&stat, parsed.has("s")))
 }
 
 fn get_all_children_number(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
@@ -480,7 +459,7 @@ fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Fa
     let mut paths = Vec::new();
     depth_first(context.client, root, watch, &mut |path| {
         match context.screen.form() {
-            Form::Text => context.screen.answer(format!("{path}\n").as_bytes()),
+            Form::Text => _ = context.screen.line(path),
             Form::Json => paths.push(path.to_owned()),
         }
         Ok(())
@@ -508,36 +487,19 @@ fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let (path, (data, rest)) = (&parsed.words[0], data_and_rest(context, parsed)?);
     let mut data = data.unwrap_or_default();
     if parsed.has("b") {
-        data.retain(|byte| !byte.is_ascii_whitespace());
-        data = BASE64.decode(data).map_err(|error| Failure::from(format!("the data is not base64: {error}")))?;
+        data = from_base64(&data).map_err(|problem| format!("the data is not base64: {problem}"))?;
     }
     let stat =
         context.client.set(path, &data, expected_version(parsed, rest)?).map_err(|it| write_failure(it, &data))?;
     Ok(Answer::of(path).stat(&stat, parsed.has("s")))
 }
 
-fn set_acl(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
-    let acl = read_acl(context, &parsed.words[1]);
-    let version = parsed.number("v")?;
-    let path = &parsed.words[0];
-    if !parsed.has("R") {
-        let stat = context.client.set_acl(path, &acl, version)?;
-        return Ok(Answer::of(path).stat(&stat, parsed.has("s")));
-    }
-    // If the server rejects one znode, continue with the others, and return the first error at the end.
-    let mut first_refusal = None;
-    depth_first(context.client, path, false, &mut |path| {
-        let Err(error) = context.client.set_acl(path, &acl, version) else { return Ok(()) };
-        match *error.kind() {
-            ErrorKind::Code(code) if code != ErrorCode::CONNECTION_LOSS => {
-                context.screen.print_error(keeper_message(code, Some(path)));
-                first_refusal.get_or_insert(error);
-                Ok(())
-            }
-            _ => Err(error.into()),
-        }
-    })?;
-    first_refusal.map_or_else(|| Ok(Answer::of(path)), |error| Err(error.into()))
+fn from_base64(bytes: &[u8]) -> Result<Vec<u8>, String> {
+    let mut text = text_file::decode(bytes, Charset::Utf8).map_err(|error| error.to_string())?;
+    text.retain(|letter| !letter.is_ascii_whitespace());
+    BASE64
+        .decode(&text)
+        .map_err(|error| text_file::slip(&text).map_or(error.to_string(), |slip| format!("it has {slip}")))
 }
 
 fn stat(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {

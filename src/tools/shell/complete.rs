@@ -9,7 +9,9 @@ use rustyline::{Context, Helper};
 use zoo_runtime::client::Client;
 
 use super::commands::command_names;
+use super::line::is_space;
 use super::screen::Screen;
+use crate::common::terminal;
 
 /// Completes paths by querying the server.
 pub(super) struct Completer {
@@ -29,12 +31,14 @@ impl Completer {
 
 /// Returns the start of the word that ends at the cursor, and its completions.
 fn candidates(line: &str, children: impl FnOnce(&str) -> Vec<String>) -> (usize, Vec<String>) {
-    let start = line.trim_end_matches(|c: char| !c.is_whitespace()).len();
+    let start = line.trim_end_matches(|letter| !is_space(letter)).len();
     let word = &line[start..];
     let mut found: Vec<String> = if let Some(slash) = word.rfind('/').filter(|_| word.starts_with('/')) {
         // Drop the last slash from the parent's path, unless the parent is the root.
         let (parent, prefix) = (&word[..slash.max(1)], &word[slash + 1..]);
-        let children = children(parent).into_iter().filter(|child| child.starts_with(prefix));
+        // The editor would print a name as it is.
+        let children =
+            children(parent).into_iter().filter(|child| child.starts_with(prefix) && terminal::is_plain(child));
         children.map(|child| format!("{}/{child}", if slash == 0 { "" } else { parent })).collect()
     } else {
         command_names().filter(|name| name.starts_with(word)).map(str::to_owned).collect()
@@ -87,7 +91,7 @@ mod tests {
 
     fn complete(line: &str) -> (usize, Vec<String>) {
         candidates(line, |parent| match parent {
-            "/" => vec!["b".to_owned(), "app".to_owned(), "apple".to_owned()],
+            "/" => vec!["b".to_owned(), "app".to_owned(), "apple".to_owned(), "a\u{202e}".to_owned()],
             "/app" => vec!["x".to_owned()],
             _ => vec![],
         })
@@ -97,7 +101,7 @@ mod tests {
     fn commands_complete() {
         assert_eq!(complete("getA"), (0, vec!["getAcl".to_owned(), "getAllChildrenNumber".to_owned()]));
         assert_eq!(complete("set /a").0, 4);
-        assert_eq!(complete("set\u{a0}/a").0, 5, "a space of two bytes");
+        assert_eq!(complete("set\u{a0}/a").0, 0, "a no-break space belongs to its word");
     }
 
     #[test]

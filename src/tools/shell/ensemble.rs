@@ -1,6 +1,6 @@
 //! The shell commands `config` and `reconfig`, which show and change the ensemble's configuration.
 
-use std::fs;
+use std::path::Path;
 
 use zoo_runtime::client::Reconfig;
 
@@ -8,6 +8,8 @@ use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
+use crate::config::properties;
+use crate::text_file::{self, Charset};
 
 pub(super) const RECONFIG_SYNTAX: &str = "[-s] [-v version] [[-file path] | [-members serverID=host:port1:port2;port3[,...]*]] | \
                                [-add serverId=host:port1:port2;port3[,...]]* [-remove serverId[,...]*]";
@@ -53,7 +55,7 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
     let version = version.map_err(|_| Failure::from("-v must be followed by a long (configuration version)"))?;
     let lower = |name: &str| given(name).map(str::to_lowercase);
     let members = match given("file") {
-        Some(path) => Some(members_of_file(path)?),
+        Some(path) => Some(members_of_file(path).map_err(|problem| format!("Error processing {path}: {problem}"))?),
         None => lower("members"),
     };
     let (joining, leaving) = (lower("add"), lower("remove"));
@@ -66,15 +68,21 @@ pub(super) fn reconfig(context: &Context<'_>, parsed: &Parsed) -> Result<Answer,
     Ok(answer.field("config", String::from_utf8_lossy(&config).as_ref()).stat(&stat, parsed.has("s")))
 }
 
-/// The membership lines of a configuration file.
-fn members_of_file(path: &str) -> Result<String, Failure> {
-    let text = fs::read_to_string(path).map_err(|error| Failure::from(format!("Error processing {path}: {error}")))?;
-    let is_member = |line: &&str| ["server.", "group.", "weight."].iter().any(|start| line.starts_with(start));
-    let lines: Vec<&str> = text.lines().map(str::trim).filter(is_member).collect();
-    if lines.is_empty() {
-        return Err(format!("Error processing {path}: no server.N lines").into());
+/// The members in a dynamic configuration file. A mistyped line would remove its member, so any other key is an error.
+fn members_of_file(path: &str) -> Result<String, String> {
+    let text = text_file::read(Path::new(path), Charset::Latin1).map_err(|error| error.to_string())?;
+    let mut lines = Vec::new();
+    for entry in properties::parse(&text).map_err(|error| format!("line {} has {error}", error.line))? {
+        let line = format!("{}={}", entry.key, entry.value.trim_ascii());
+        if let Some(slip) = text_file::slip(&line) {
+            return Err(format!("line {} has {slip}", entry.line));
+        } else if ["server.", "group.", "weight."].iter().any(|start| line.starts_with(start)) {
+            lines.push(line);
+        } else if entry.key != "version" {
+            return Err(format!("line {} sets none of server.N, group.N, weight.N and version", entry.line));
+        }
     }
-    Ok(lines.join("\n"))
+    if lines.is_empty() { Err("no server.N lines".to_owned()) } else { Ok(lines.join("\n")) }
 }
 
 /// Extracts the version and the servers' client addresses from the text of an ensemble configuration.

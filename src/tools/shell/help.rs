@@ -18,7 +18,7 @@ const TEXTS: &[(&str, &str)] = &[
   -f FILE  take the data from this file in place of the argument; - is standard input",
     ),
     ("delete", "Deletes a znode that has no children.\n  -v VERSION  only if its data has this version"),
-    ("deleteall", "Deletes a znode and its descendants.\n  -b COUNT  with this many znodes per request"),
+    ("deleteall", "Deletes a znode and its descendants. After a failure, it lists the znodes that are left.\n  -b COUNT  with this many znodes per request"),
     ("delquota", "Removes the quota of a znode, or only the limit that the option names. See setquota."),
     (
         "difftree",
@@ -54,11 +54,11 @@ The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
   -x     as a hex dump
   --raw  only its bytes, without a newline; nothing for null",
     ),
-    ("getAcl", "Prints the ACL of a znode.\n  -s  with the stat"),
+    ("getAcl", "Prints the ACL of a znode.\n  -s  with the stat\n  -R  also of its descendants, each after its path"),
     ("getAllChildrenNumber", "Counts the descendants of a znode."),
     ("getEphemerals", "Lists the ephemeral znodes of this session whose paths begin with this text."),
     ("help", "Lists the commands, or explains one."),
-    ("history", "Lists the last commands with their numbers."),
+    ("history", "Lists the last commands with their numbers. It hides the arguments that may hold a secret."),
     ("listquota", "Prints the quota of a znode, and its usage."),
     (
         "loadtree",
@@ -118,7 +118,7 @@ It reads one znode after another, so it is no snapshot of a subtree that changes
     (
         "setAcl",
         "Replaces the ACL of a znode, as in world:anyone:r,auth::cdrwa.
-  -R          also of its descendants
+  -R          also of its descendants, children first; after a failure, it lists the znodes that it has left
   -v VERSION  only if the ACL has this version
   -s          print the stat",
     ),
@@ -129,7 +129,7 @@ It reads one znode after another, so it is no snapshot of a subtree that changes
     (
         "watch",
         "Prints one line for each change of a znode or of its list of children, until Ctrl-C. The znode need not exist yet.
-Changes between the lines Disconnected and Reconnected are reported only if the server has zoo.watchCatchUp=true.
+Changes between the lines Disconnected and Reconnected are reported afterwards. Apache's server omits them.
 The server must be 3.6 or newer.
   -R        report the changes of all descendants
   -d        add the data, which is read after the event and may be newer

@@ -10,8 +10,10 @@
 //! - A script stops at its first failure, unless `--keep-going` is given. It may have comments.
 //! - There are further commands and options, and `help` explains them.
 //!
-//! Only as `zkCli.sh` does the shell print greetings and `WATCHER::`, and ignore the other extra arguments.
+//! Only as `zkCli.sh` does the shell print greetings and `WATCHER::`, ignore the other extra arguments, and accept an
+//! unclosed or a typographic quote.
 
+mod acl;
 mod answer;
 mod args;
 mod commands;
@@ -20,13 +22,16 @@ mod context;
 mod ensemble;
 mod failure;
 mod help;
+mod history;
 mod input;
 mod line;
 mod lock;
 mod options;
 mod print;
 mod quota;
+mod removal;
 mod screen;
+mod script;
 mod search;
 mod subtree;
 mod walk;
@@ -36,15 +41,12 @@ mod zkcli;
 #[cfg(test)]
 mod tests;
 
-use std::fs::OpenOptions;
-use std::io::{self, BufRead, IsTerminal};
-use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use rustyline::error::ReadlineError;
-use rustyline::history::{FileHistory, History};
+use rustyline::history::FileHistory;
 use rustyline::{Cmd, CompletionType, Config, Editor, KeyEvent, Modifiers};
 use serde_json::json;
 
@@ -57,8 +59,13 @@ use complete::Completer;
 use context::Context;
 use failure::Failure;
 use input::Input;
+use line::Line;
 use screen::{Form, Screen};
+use script::Script;
 use zoo_runtime::client::Client;
+
+use crate::config::without_secrets;
+use crate::text_file;
 
 /// Maximum number of lines in the history file.
 const HISTORY_LINES_MAX: usize = 1000;
@@ -83,7 +90,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
         }
     };
     if !command.is_empty() {
-        shell.last = shell.execute(&command, None);
+        shell.last = shell.execute(&Line { words: command, slip: None }, None);
         // When the shell runs only one command, that command's result must be the last output. Closing the session
         // causes an event, so hide events first.
         screen.set_shows_events(false);
@@ -105,7 +112,7 @@ pub fn run(args: &ShellArgs) -> ExitCode {
 fn show_failure(screen: &Screen, command: &str, failure: &Failure) -> u8 {
     screen.print_error(&failure.message);
     if screen.form() == Form::Json {
-        screen.answer(format!("{}\n", failure_json(command, failure)).as_bytes());
+        screen.json(&failure_json(history::shown_name(command), failure));
     }
     failure.exit.unwrap_or_else(|| failure_code(command))
 }
@@ -138,7 +145,7 @@ impl Shell {
         // Treat Ctrl-@ as the end of input, because Ctrl-D can arrive as Ctrl-@. This happens when a script sends
         // Ctrl-D between two input lines, while the terminal is not in raw mode.
         editor.bind_sequence(KeyEvent::new('@', Modifiers::CTRL), Cmd::EndOfFile);
-        let history_file = history_file();
+        let history_file = history::file();
         if let Some(file) = &history_file {
             // Ignore errors, because the history file does not exist on the first run.
             let _ = editor.load_history(file);
@@ -151,8 +158,8 @@ impl Shell {
             self.screen.edit_ends();
             match typed {
                 Ok(line) => {
-                    // Keep credentials out of the history file.
-                    if !line.trim_start().starts_with("addauth") {
+                    // The next person at this terminal must not recall a login.
+                    if line::split(&line).words.first().is_none_or(|name| name != "addauth") {
                         editor.add_history_entry(&line)?;
                     }
                     self.take_line(&line);
@@ -166,7 +173,7 @@ impl Shell {
             }
         }
         if let Some(file) = &history_file {
-            save_history(editor.history_mut(), file);
+            history::save(editor.history(), config, file);
         }
         Ok(())
     }
@@ -174,8 +181,8 @@ impl Shell {
     /// Reads and runs commands from a file or pipe.
     fn read_lines(&mut self) -> Result<(), ReadlineError> {
         let stops_at_failure = !self.invocation.keep_going && !self.invocation.zkcli && !io::stdin().is_terminal();
-        for (line, number) in io::stdin().lock().lines().zip(1..) {
-            self.take_line(&line?);
+        for (line, number) in Script::new(io::stdin().lock()).zip(1..) {
+            self.take_line(&line.map_err(|error| io::Error::new(error.kind(), format!("line {number}: {error}")))?);
             if stops_at_failure && self.last != 0 {
                 self.screen.notice(format!("The script stops at line {number}. --keep-going would continue it."));
                 break;
@@ -189,25 +196,29 @@ impl Shell {
 
     /// Handles one line of input.
     fn take_line(&mut self, text: &str) {
-        let words = line::split(text);
-        if words.is_empty() || text.trim_start().starts_with('#') {
+        let line = line::split(text);
+        if line.words.is_empty() && self.slip(&line).is_none() {
             return;
         }
         let number = self.history.len();
         self.history.push(text.to_owned());
-        self.last = self.execute(&words, Some(number));
+        self.last = self.execute(&line, Some(number));
         self.is_over |= input::is_terminated();
     }
 
+    fn slip(&self, line: &Line) -> Option<&'static str> {
+        line.slip.filter(|_| !self.invocation.zkcli)
+    }
+
     /// Runs a command and prints its result or error. `number` is its history index, if it has one.
-    fn execute(&mut self, words: &[String], number: Option<usize>) -> u8 {
-        let command = words.first().map_or("", String::as_str);
-        match self.dispatch(words, number) {
+    fn execute(&mut self, line: &Line, number: Option<usize>) -> u8 {
+        let command = line.words.first().map_or("", String::as_str);
+        match self.dispatch(line, number) {
             Ok(answer) => {
                 let code = answer.exit_code();
                 match self.screen.form() {
-                    Form::Text => self.screen.answer(answer.text()),
-                    Form::Json => self.screen.answer(format!("{}\n", answer.into_json(command)).as_bytes()),
+                    Form::Text => self.screen.answer(&answer),
+                    Form::Json => _ = self.screen.json(&answer.into_json(command)),
                 }
                 code
             }
@@ -215,8 +226,11 @@ impl Shell {
         }
     }
 
-    fn dispatch(&mut self, words: &[String], number: Option<usize>) -> Result<Answer, Failure> {
-        let Some((name, rest)) = words.split_first() else { return Err("No command entered".into()) };
+    fn dispatch(&mut self, line: &Line, number: Option<usize>) -> Result<Answer, Failure> {
+        if let Some(slip) = self.slip(line) {
+            return Err(slip.into());
+        }
+        let Some((name, rest)) = line.words.split_first() else { return Err("No command entered".into()) };
         match name.as_str() {
             _ if matches!(rest, [word] if word == "--help" || word == "-h") => self.help(name),
             _ if !self.invocation.zkcli
@@ -232,7 +246,7 @@ impl Shell {
                 self.is_over = true;
                 Ok(Answer::default())
             }
-            "help" => Ok(Answer::default().line(usage()).field("usage", usage_lines())),
+            "help" => Ok(Answer::default().lines(usage()).field("usage", usage_lines())),
             "history" => Ok(self.show_history()),
             "printwatches" => Ok(self.print_watches(rest)),
             "connect" => self.reconnect(rest.first()),
@@ -251,23 +265,25 @@ impl Shell {
 
     fn help(&self, name: &str) -> Result<Answer, Failure> {
         let text = help_for(name).ok_or_else(|| self.unknown(name))?;
-        Ok(Answer::default().line(&text).field("usage", text.lines().collect::<Vec<_>>()))
+        Ok(Answer::default().lines(&text).field("usage", text.lines().collect::<Vec<_>>()))
     }
 
     fn unknown(&self, name: &str) -> Failure {
         if self.invocation.zkcli {
             self.screen.print_error(usage());
-            return Failure::from(format!("Command not found {name}")).exit(EXIT_UNKNOWN);
         }
-        let nearest = help::nearest(name);
-        let hint =
-            nearest.map_or_else(|| "`help` lists the commands.".to_owned(), |known| format!("Did you mean {known}?"));
-        Failure::from(format!("Command not found {name}. {hint}")).exit(EXIT_UNKNOWN)
+        let hint = match (text_file::slip(name), help::nearest(name)) {
+            (Some(slip), _) => format!(". It has {slip}."),
+            _ if self.invocation.zkcli => String::new(),
+            (_, Some(known)) => format!(". Did you mean {known}?"),
+            (_, None) => ". `help` lists the commands.".to_owned(),
+        };
+        Failure::from(format!("Command not found {}{hint}", history::shown_name(name))).exit(EXIT_UNKNOWN)
     }
 
     fn show_history(&self) -> Answer {
         let first = self.history.len().saturating_sub(HISTORY_SHOWN + 1);
-        let shown = self.history.iter().enumerate().skip(first);
+        let shown = self.history.iter().map(|text| history::shown(text)).enumerate().skip(first);
         let objects: Vec<_> = shown.clone().map(|(number, line)| json!({ "number": number, "line": line })).collect();
         let answer = Answer::default().field("lines", objects);
         shown.fold(answer, |answer, (number, line)| answer.line(format!("{number} - {line}")))
@@ -301,37 +317,30 @@ impl Shell {
         let earlier = text.parse::<usize>().ok().filter(|earlier| number.is_some_and(|number| *earlier < number));
         let line = earlier.and_then(|earlier| self.history.get(earlier)).cloned();
         let line = line.ok_or_else(|| Failure::from("Command index out of range"))?;
-        let words = line::split(&line);
-        if words.first().is_some_and(|first| first == "redo") {
+        let repeated = line::split(&line);
+        if repeated.words.first().is_some_and(|first| first == "redo") {
             return Err("No redoing redos".into());
         }
         // Replace `redo` in the history with the repeated command.
         if let Some(present) = number.and_then(|number| self.history.get_mut(number)) {
             *present = line;
         }
-        self.dispatch(&words, number)
+        self.dispatch(&repeated, number)
     }
 }
 
 /// Starts a client. If `invocation.wait_for_connection` is set, waits until the client is connected.
 fn connect(invocation: &ShellArgs, screen: &Arc<Screen>) -> Result<Client, Failure> {
     let listener = Arc::clone(screen);
-    let builder = invocation.client(&invocation.server())?.listener(move |event| {
-        if !input::deliver(Input::Event(event.clone())) {
-            listener.show_event(event);
-        }
-    });
-    Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
-}
-
-fn history_file() -> Option<PathBuf> {
-    std::env::var_os("HOME").filter(|home| !home.is_empty()).map(|home| PathBuf::from(home).join(".zoo_server_history"))
-}
-
-/// Saves the history in a private file, because it may contain sensitive data. Errors are ignored.
-fn save_history(history: &mut FileHistory, file: &PathBuf) {
-    let private = OpenOptions::new().create(true).append(true).mode(0o600).open(file);
-    if private.is_ok() {
-        let _ = history.save(file);
+    let servers = invocation.server();
+    if servers.split('/').next().is_some_and(|hosts| hosts.contains('@')) {
+        return Err("A connect string has no user or password. Log in with --auth or addauth.".into());
     }
+    let builder =
+        invocation.client(&servers).map_err(|problem| without_secrets(&problem).into_owned())?.listener(move |event| {
+            if !input::deliver(Input::Event(event.clone())) {
+                listener.show_event(event);
+            }
+        });
+    Ok(if invocation.wait_for_connection { builder.connect()? } else { builder.connect_in_background()? })
 }

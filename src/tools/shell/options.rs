@@ -1,6 +1,8 @@
 //! Parses the options of one command as zkCli does. Options may appear anywhere on the line. `-sw` means `-s -w`, and
 //! `-v5` or `-v=5` means `-v 5`. Words after `--` are never options.
 
+use crate::common::secrets::quoted;
+
 /// An option that a command knows.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OptionSpec {
@@ -58,13 +60,13 @@ impl Parsed {
                         next.ok_or_else(|| format!("Missing argument for option: {name}"))?.clone()
                     }
                     (false, None) => String::new(),
-                    (false, Some(_)) => return Err(format!("Unrecognized option: {word}")),
+                    (false, Some(_)) => return Err(unrecognized(word)),
                 };
                 parsed.options.push((spec.name, value));
             } else if attached.is_none() {
                 parsed.concatenated(specs, word)?;
             } else {
-                return Err(format!("Unrecognized option: {word}"));
+                return Err(unrecognized(word));
             }
         }
         Ok(parsed)
@@ -72,11 +74,10 @@ impl Parsed {
 
     /// Parses concatenated options, such as `-sw` or `-sv5`.
     fn concatenated(&mut self, specs: &'static [OptionSpec], word: &str) -> Result<(), String> {
-        let unrecognized = || format!("Unrecognized option: {word}");
         let letters = &word[1..];
         for (at, letter) in letters.char_indices() {
             let end = at + letter.len_utf8();
-            let spec = find(specs, &letters[at..end]).ok_or_else(unrecognized)?;
+            let spec = find(specs, &letters[at..end]).ok_or_else(|| unrecognized(word))?;
             if spec.has_value {
                 if end == letters.len() {
                     return Err(format!("Missing argument for option: {}", spec.name));
@@ -127,7 +128,11 @@ impl Parsed {
 }
 
 pub(super) fn unexpected(word: &str) -> String {
-    format!("Unexpected argument: {word}. Put quotes around a text with spaces.")
+    format!("Unexpected argument: {}. Put quotes around a text with spaces.", quoted(word))
+}
+
+fn unrecognized(word: &str) -> String {
+    format!("Unrecognized option: {}", quoted(word))
 }
 
 fn find(specs: &'static [OptionSpec], name: &str) -> Option<&'static OptionSpec> {

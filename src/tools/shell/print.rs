@@ -8,6 +8,8 @@ use zoo_core::wire::stat::Stat;
 use zoo_runtime::admin::java_date;
 use zoo_runtime::client::{ConnectionState, Event, EventType, WatchEvent};
 
+use crate::common::secrets::{self, MASK};
+
 /// Formats a stat with one field per line, without a trailing newline.
 pub(super) fn stat(stat: &Stat) -> String {
     format!(
@@ -32,13 +34,9 @@ pub(super) fn list(words: &[String]) -> String {
     format!("[{}]", words.join(", "))
 }
 
-/// Formats an ACL with two lines per entry and no trailing newline.
-pub(super) fn acl(entries: &[Acl<'_>]) -> String {
-    let lines: Vec<String> = entries
-        .iter()
-        .map(|entry| format!("'{},'{}\n: {}", entry.id.scheme, entry.id.id, perms(entry.perms)))
-        .collect();
-    lines.join("\n")
+/// Formats an ACL with two lines per entry.
+pub(super) fn acl(entries: &[Acl<'_>]) -> impl Iterator<Item = String> {
+    entries.iter().flat_map(|it| [format!("'{},'{}", it.id.scheme, it.id.id), format!(": {}", perms(it.perms))])
 }
 
 const LETTERS: [(char, Perms); 5] =
@@ -56,18 +54,20 @@ pub(super) fn parse_perms(letters: &str) -> Result<Perms, char> {
     })
 }
 
-/// Parses `scheme:id:perms,...`. Malformed entries are reported in zkCli's words, and skipped.
+/// Parses `scheme:id:perms,...`. Malformed entries are reported in zkCli's words, and skipped. A password may have a
+/// comma, so no part of an ACL with a secret is quoted.
 pub(super) fn parse_acl(text: &str, mut print_error: impl FnMut(String)) -> Vec<Acl<'static>> {
+    let quoted = |part: String| if secrets::is_in_acl(text) { MASK.to_owned() } else { part };
     let mut entries = Vec::new();
     for entry in text.split(',') {
         let parts = entry.split_once(':').and_then(|(scheme, rest)| rest.rsplit_once(':').map(|rest| (scheme, rest)));
         let Some((scheme, (id, letters))) = parts else {
-            print_error(format!("{entry} does not have the form scheme:id:perm"));
+            print_error(format!("{} does not have the form scheme:id:perm", quoted(entry.to_owned())));
             continue;
         };
         match parse_perms(letters) {
             Ok(perms) => entries.push(Acl { perms, id: Id::new(scheme.to_owned(), id.to_owned()) }),
-            Err(letter) => print_error(format!("Unknown perm type: {letter}")),
+            Err(letter) => print_error(format!("Unknown perm type: {}", quoted(letter.into()))),
         }
     }
     entries
@@ -145,9 +145,8 @@ mod tests {
     #[test]
     fn acls_are_parsed_and_printed() {
         let mut complaints = Vec::new();
-        let entries =
-            parse_acl("world:anyone:cdrwa,ip:127.0.0.1:r,digest:u:Jq7=:wx,bogus", |line| complaints.push(line));
-        assert_eq!(acl(&entries), "'world,'anyone\n: cdrwa\n'ip,'127.0.0.1\n: r");
+        let entries = parse_acl("world:anyone:cdrwa,ip:127.0.0.1:r,sasl:u:wx,bogus", |line| complaints.push(line));
+        assert_eq!(Vec::from_iter(acl(&entries)), ["'world,'anyone", ": cdrwa", "'ip,'127.0.0.1", ": r"]);
         assert_eq!(complaints, ["Unknown perm type: x", "bogus does not have the form scheme:id:perm"]);
     }
 

@@ -13,6 +13,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
 use super::walk::{depth_first, join};
+use crate::common::terminal;
 
 const ROOT: &str = "/zookeeper/quota";
 const LIMITS: &str = "zookeeper_limits";
@@ -36,7 +37,7 @@ impl Track {
         let text = String::from_utf8_lossy(text);
         let mut values = BTreeMap::new();
         for pair in text.split([',', ';']).filter(|pair| !pair.is_empty()) {
-            let bad = || Failure::from(format!("invalid quota: {text}"));
+            let bad = || Failure::from(format!("invalid quota: {}", terminal::one_line(&text)));
             let mut parts = pair.split('=');
             let (Some(key), Some(value)) = (parts.next(), parts.next()) else { return Err(bad()) };
             let value = if value.is_empty() { -1 } else { value.parse().map_err(|_| bad())? };
@@ -113,29 +114,42 @@ pub(super) fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, F
     let kind = one_kind(parsed)?;
     let client = context.client;
     let limits = limits_path(path);
-    let data = match client.get(&limits) {
-        Ok((data, _)) => data,
+    let read = match client.get(&limits) {
+        Ok((_, stat)) => stat,
         Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
             return Ok(Answer::default().line(format!("Quota does not exist for {path}")));
         }
         Err(error) => return Err(error.into()),
     };
     if let Some((_, key, _)) = kind {
-        let mut track = Track::parse(&data)?;
-        track.put(key, -1);
-        client.set(&limits, track.to_string(), None)?;
+        change(client, &limits, |track| track.put(key, -1))?;
         return Ok(Answer::default());
     }
     let mut at = quota_path(path);
-    for child in client.children(&at)? {
-        client.delete(&join(&at, &child), None)?;
+    let mut znodes = vec![(limits, read)];
+    for child in client.children(&at)?.iter().filter(|name| *name != LIMITS).map(|name| join(&at, name)) {
+        znodes.extend(client.exists(&child)?.map(|stat| (child, stat)));
     }
+    znodes.iter().try_for_each(|(path, read)| client.delete_if_unchanged(path, read))?;
     // Remove the parents that were created for this quota. Stop at the first one that another quota needs.
     while at != ROOT && client.children(&at)?.is_empty() {
         client.delete(&at, None)?;
         at.truncate(at.rfind('/').unwrap_or(0));
     }
     Ok(Answer::default())
+}
+
+/// Changes the limits at `at`, and keeps what other clients write meanwhile. Returns the new limits.
+fn change(client: &Client, at: &str, edit: impl Fn(&mut Track)) -> Result<Track, Failure> {
+    loop {
+        let (data, read) = client.get(at)?;
+        let mut track = Track::parse(&data)?;
+        edit(&mut track);
+        match client.set_if_unchanged(at, track.to_string(), &read) {
+            Err(error) if error.code() == Some(ErrorCode::BAD_VERSION) => {}
+            written => return Ok(written.map(|_| track)?),
+        }
+    }
 }
 
 /// Returns the kind of limit that the options select, if any. Fails if they select more than one.
@@ -163,35 +177,25 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
         create_unless_there(client, &at, None)?;
     }
     let (limits_at, stats_at) = (limits_path(path), stats_path(path));
-    match client.get(&limits_at) {
-        Err(error) if error.code() == Some(ErrorCode::NO_NODE) => {
-            create_unless_there(client, &limits_at, Some(limits))?;
-            let mut nothing = Track::default();
-            nothing.put(COUNT, 0);
-            nothing.put(BYTES, 0);
-            create_unless_there(client, &stats_at, Some(&nothing))?;
-            warn_if_exceeded(context, limits, &stats_at)
-        }
-        Err(error) => Err(error.into()),
-        Ok((data, _)) => {
-            let mut merged = Track::parse(&data)?;
-            for (_, key, _) in KINDS {
-                if limits.get(key) > -1 {
-                    merged.put(key, limits.get(key));
-                }
-            }
-            warn_if_exceeded(context, &merged, &stats_at)?;
-            client.set(&limits_at, merged.to_string(), None)?;
-            Ok(())
-        }
-    }
+    let merged = if create_unless_there(client, &limits_at, Some(limits))? {
+        let mut nothing = Track::default();
+        nothing.put(COUNT, 0);
+        nothing.put(BYTES, 0);
+        create_unless_there(client, &stats_at, Some(&nothing))?;
+        None
+    } else {
+        let given = limits.0.iter().filter(|(_, limit)| **limit > -1);
+        Some(change(client, &limits_at, |track| given.clone().for_each(|(key, limit)| track.put(key, *limit)))?)
+    };
+    warn_if_exceeded(context, merged.as_ref().unwrap_or(limits), &stats_at)
 }
 
-fn create_unless_there(client: &Client, path: &str, track: Option<&Track>) -> Result<(), Failure> {
+/// Returns whether it has created the znode.
+fn create_unless_there(client: &Client, path: &str, track: Option<&Track>) -> Result<bool, Failure> {
     let text = track.map(Track::to_string);
     match client.create_nullable(path, text.as_deref().map(str::as_bytes), CreateMode::Persistent, &AclList::OPEN) {
-        Ok(_) => Ok(()),
-        Err(error) if error.code() == Some(ErrorCode::NODE_EXISTS) => Ok(()),
+        Ok(_) => Ok(true),
+        Err(error) if error.code() == Some(ErrorCode::NODE_EXISTS) => Ok(false),
         Err(error) => Err(error.into()),
     }
 }

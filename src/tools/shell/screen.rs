@@ -4,17 +4,22 @@
 //! Answers and watch events go to standard output. Notices and errors go to standard error, so that they do not disturb
 //! scripts.
 //!
+//! On a terminal, control characters are escaped. A pipe gets the results as they are, as from zkCli.
+//!
 //! Output to a closed pipe is dropped, and the shell keeps running until its input ends.
 
 use std::fmt::Display;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 
+use serde_json::Value;
 use zoo_runtime::client::Event;
 
+use super::answer::Answer;
 use super::print;
 use crate::common::logging::note_output;
+use crate::common::terminal;
 
 /// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
 ///
@@ -51,6 +56,8 @@ pub(super) enum Form {
 pub(super) struct Screen {
     out: Mutex<Box<dyn Write + Send>>,
     err: Mutex<Box<dyn Write + Send>>,
+    is_out_terminal: bool,
+    is_err_terminal: bool,
     form: Form,
     has_notices: bool,
     is_zkcli: bool,
@@ -60,7 +67,11 @@ pub(super) struct Screen {
 
 impl Screen {
     pub(super) fn standard(form: Form, has_notices: bool, is_zkcli: bool) -> Self {
-        Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices, is_zkcli)
+        Self {
+            is_out_terminal: io::stdout().is_terminal(),
+            is_err_terminal: io::stderr().is_terminal(),
+            ..Self::new(Box::new(io::stdout()), Box::new(io::stderr()), form, has_notices, is_zkcli)
+        }
     }
 
     pub(super) fn new(
@@ -73,6 +84,8 @@ impl Screen {
         Self {
             out: Mutex::new(out),
             err: Mutex::new(err),
+            is_out_terminal: false,
+            is_err_terminal: false,
             form,
             has_notices,
             is_zkcli,
@@ -86,12 +99,22 @@ impl Screen {
     }
 
     /// Prints a command's answer, or one part of a long answer.
-    pub(super) fn answer(&self, text: &[u8]) {
-        self.try_answer(text);
+    pub(super) fn answer(&self, answer: &Answer) {
+        self.write(if self.is_out_terminal { answer.shown().as_bytes() } else { answer.text() });
     }
 
-    /// Like [`Self::answer`]. Returns `false` if nobody reads the output anymore.
-    pub(super) fn try_answer(&self, text: &[u8]) -> bool {
+    /// Prints one line of a long answer. Returns `false` if nobody reads the output anymore.
+    pub(super) fn line(&self, line: &str) -> bool {
+        let line = if self.is_out_terminal { terminal::one_line(line) } else { line.into() };
+        self.write(format!("{line}\n").as_bytes())
+    }
+
+    /// Like [`Self::line`]. JSON is escaped for a pipe too, because that keeps its value.
+    pub(super) fn json(&self, object: &Value) -> bool {
+        self.line(&terminal::one_line(&object.to_string()))
+    }
+
+    fn write(&self, text: &[u8]) -> bool {
         let mut out = lock(&self.out);
         let written = out.write_all(text).and_then(|()| out.flush());
         let is_written = written.is_ok();
@@ -101,7 +124,7 @@ impl Screen {
 
     /// Prints an error message to standard error.
     pub(super) fn print_error(&self, line: impl Display) {
-        let _ = writeln!(lock(&self.err), "{line}");
+        let _ = writeln!(lock(&self.err), "{}", terminal::lines(&line.to_string()));
     }
 
     /// Prints an informational line, unless notices are disabled.
@@ -121,8 +144,10 @@ impl Screen {
     /// Prints a line of a command's result to standard error, because zkCli prints that line there too. Does nothing in
     /// JSON mode, because the JSON output has a field with the same information.
     pub(super) fn remark(&self, line: impl Display) {
-        if self.form == Form::Text {
-            self.print_error(line);
+        match self.form {
+            Form::Text if self.is_err_terminal => self.print_error(line),
+            Form::Text => _ = writeln!(lock(&self.err), "{line}"),
+            Form::Json => {}
         }
     }
 
@@ -141,8 +166,10 @@ impl Screen {
         };
         let edited = lock(&self.edited);
         match edited.as_ref() {
-            Some(edited) if is_answer || self.has_notices => self.answer(edited.with_text_above(&text).as_bytes()),
-            None if is_answer => self.answer(format!("{text}\n").as_bytes()),
+            Some(edited) if is_answer || self.has_notices => {
+                self.write(edited.with_text_above(&terminal::lines(&text)).as_bytes());
+            }
+            None if is_answer => self.answer(&Answer::default().lines(text)),
             None => self.notice(text),
             Some(_) => {}
         }

@@ -5,14 +5,13 @@ use std::collections::BTreeMap;
 use regex_lite::Regex;
 use serde_json::json;
 use zoo_core::ids::SessionId;
-use zoo_runtime::client::{Error, ErrorCode};
 
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
 use super::screen::Form;
-use super::walk::breadth_first;
+use super::walk::{depth, visit_readable};
 
 pub(super) fn find(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let [top] = parsed.exactly()?;
@@ -32,7 +31,7 @@ pub(super) fn find(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
     };
     let mut paths = Vec::new();
     let code = visit_readable(context, top, read, |path, is_match| match context.screen.form() {
-        Form::Text if is_match => context.screen.answer(format!("{path}\n").as_bytes()),
+        Form::Text if is_match => _ = context.screen.line(path),
         Form::Json if is_match => paths.push(path.to_owned()),
         _ => {}
     })?;
@@ -57,31 +56,6 @@ pub(super) fn du(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failu
     let objects = sums.iter().map(|(path, (bytes, znodes))| json!({ "path": path, "bytes": bytes, "znodes": znodes }));
     let answer = Answer::of(top).field("subtrees", objects.collect::<Vec<_>>()).exit(code);
     Ok(sums.iter().fold(answer, |answer, (path, (bytes, znodes))| answer.line(format!("{bytes}\t{znodes}\t{path}"))))
-}
-
-/// Returns the exit code.
-fn visit_readable<T: Send>(
-    context: &Context<'_>,
-    top: &str,
-    read: impl Fn(&str) -> Result<(T, Vec<String>), Error> + Sync,
-    mut visit: impl FnMut(&str, T),
-) -> Result<u8, Failure> {
-    let mut code = 0;
-    breadth_first(context.client, top, read, |path, result| {
-        match result {
-            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => {
-                context.screen.print_error(Failure::from(error).message);
-                code = 1;
-            }
-            result => visit(path, result?),
-        }
-        Ok(())
-    })?;
-    Ok(code)
-}
-
-fn depth(path: &str) -> usize {
-    path.trim_end_matches('/').matches('/').count()
 }
 
 fn contains(data: &[u8], text: &[u8]) -> bool {

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use zoo_runtime::client::{Client, Error, ErrorCode, Stat};
 
+use super::context::Context;
 use super::failure::Failure;
 use crate::common::parallel::{BATCH_LEN, in_parallel};
 use crate::common::progress::ProgressLine;
@@ -41,8 +42,63 @@ pub(super) fn breadth_first<T: Send>(
     Ok(())
 }
 
+/// Like [`breadth_first`], but reports each unreadable znode and goes on. Returns the exit code.
+pub(super) fn visit_readable<T: Send>(
+    context: &Context<'_>,
+    top: &str,
+    read: impl Fn(&str) -> Result<(T, Vec<String>), Error> + Sync,
+    mut visit: impl FnMut(&str, T),
+) -> Result<u8, Failure> {
+    let mut code = 0;
+    breadth_first(context.client, top, read, |path, result| {
+        match result {
+            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => {
+                context.screen.print_error(Failure::from(error).message);
+                code = 1;
+            }
+            result => visit(path, result?),
+        }
+        Ok(())
+    })?;
+    Ok(code)
+}
+
+/// A znode in a [`list`].
+pub(super) struct Listed {
+    pub(super) path: String,
+    /// `None` if its children cannot be listed.
+    pub(super) stat: Option<Stat>,
+}
+
+impl Listed {
+    /// Names the znode, and the descendants that the list lacks.
+    pub(super) fn with_hidden(&self) -> String {
+        if self.stat.is_some() { self.path.clone() } else { format!("{}, and all below it", self.path) }
+    }
+}
+
+/// Lists a subtree level by level, as far as the ACLs and the server's limit for a list allow.
+pub(super) fn list(client: &Client, top: &str) -> Result<Vec<Listed>, Failure> {
+    let (read, mut all) = (|path: &str| client.children_and_stat(path).map(|(names, stat)| (stat, names)), Vec::new());
+    breadth_first(client, top, read, |path, stat| {
+        let stat = match stat {
+            Err(error) if matches!(error.code(), Some(ErrorCode::NO_AUTH | ErrorCode::SYSTEM_ERROR)) => None,
+            stat => Some(stat?),
+        };
+        all.push(Listed { path: path.to_owned(), stat });
+        Ok(())
+    })?;
+    Ok(all)
+}
+
+/// The number of names in a path.
+pub(super) fn depth(path: &str) -> usize {
+    path.trim_end_matches('/').matches('/').count()
+}
+
 /// Visits `root` and its descendants. The traversal visits all children of a znode in sorted order, and only then
-/// descends into each child. It skips znodes that are deleted in the meantime.
+/// descends into each child. It skips znodes that are deleted in the meantime. If some cannot be listed, it visits the
+/// others, and then fails with their names.
 pub(super) fn depth_first(
     client: &Client,
     root: &str,
@@ -52,11 +108,15 @@ pub(super) fn depth_first(
     get_data(client, root, watch)?;
     visit(root)?;
     // Znodes whose children still have to be listed, with the next one on top.
-    let mut stack = vec![root.to_owned()];
+    let (mut stack, mut unreadable) = (vec![root.to_owned()], Vec::new());
     while let Some(path) = stack.pop() {
         let mut children = match list_children(client, &path, watch) {
             Ok((children, _)) => children,
             Err(error) if error.code() == Some(ErrorCode::NO_NODE) => continue,
+            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => {
+                unreadable.push(Failure::from(error).message);
+                continue;
+            }
             Err(error) => return Err(error.into()),
         };
         children.sort();
@@ -64,7 +124,11 @@ pub(super) fn depth_first(
         children.iter().try_for_each(|child| visit(child))?;
         stack.extend(children.into_iter().rev());
     }
-    Ok(())
+    if unreadable.is_empty() {
+        Ok(())
+    } else {
+        Err(Failure { code: Some(ErrorCode::NO_AUTH), ..unreadable.join("\n").into() })
+    }
 }
 
 /// The path of a child.

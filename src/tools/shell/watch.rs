@@ -59,8 +59,9 @@ fn stream(context: &Context<'_>, parsed: &Parsed, inbox: &Inbox, mut left: u64) 
             }
             _ => continue,
         };
-        let line = if context.screen.form() == Form::Json { object.to_string() } else { text };
-        if !context.screen.try_answer(format!("{line}\n").as_bytes()) {
+        let screen = context.screen;
+        let is_read = if screen.form() == Form::Json { screen.json(&object) } else { screen.line(&text) };
+        if !is_read {
             break;
         }
     }

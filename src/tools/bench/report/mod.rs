@@ -7,6 +7,8 @@ use serde_json::Value;
 use super::args::ReportArgs;
 use super::outcome::FORMAT;
 use super::runner::Failure;
+use crate::common::json;
+use crate::text_file::{self, Charset};
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
@@ -33,8 +35,8 @@ pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut runs = Vec::new();
     for (number, file) in args.runs.iter().enumerate() {
         let bad = |words: String| Failure::Usage(format!("{}: {words}", file.display()));
-        let text = fs::read_to_string(file).map_err(|error| bad(error.to_string()))?;
-        let found = match serde_json::from_str(&text).map_err(|error| bad(error.to_string()))? {
+        let text = text_file::read(file, Charset::Utf8).map_err(|error| bad(error.to_string()))?;
+        let found = match json::parse(&text).map_err(bad)? {
             Value::Array(sweep) if !sweep.is_empty() => sweep,
             run => vec![run],
         };

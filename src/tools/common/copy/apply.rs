@@ -4,20 +4,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, ErrorKind, Op};
+use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, ErrorKind, Op, Stat};
 
 use super::acl;
 use super::counter::{COUNTING_BYTES, counting, counting_child, raise_counter};
-use super::live::{Live, is_same_znode, look_up};
+use super::live::{Found, Live, is_same_znode, look_up};
 use super::plan::{Create, Plan, Update};
 use super::probe::check_len;
 use super::refusal::{Refusal, listed};
 use super::wanted::{BATCH_BYTES_MAX, BATCH_CHANGES_MAX, Wanted, parent};
-use crate::common::parallel::each;
+use crate::common::parallel::each_until;
 use crate::common::progress::ProgressLine;
 
 /// The bytes of a `create` in a `multi`, without its path, data and ACL.
 const CREATE_BYTES: usize = 21;
+
+/// What a write grows by if it names the very znode that was read.
+const GUARD_BYTES: usize = 16;
 
 /// Why a part of a plan is not written.
 pub(crate) struct Incomplete {
@@ -26,38 +29,28 @@ pub(crate) struct Incomplete {
     pub(crate) error: Option<Error>,
 }
 
-impl From<Error> for Incomplete {
-    fn from(error: Error) -> Self {
-        Self { problem: error.to_string(), error: Some(error) }
-    }
-}
-
 /// A change that the servers refuse does not stop the others. A connection that is lost for long does, and so does the
 /// end of the session.
 pub(crate) fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Incomplete> {
-    let mut writer = Writer { client, refused: Vec::new(), absent: BTreeSet::new(), unfinished: BTreeSet::new() };
-    writer.raise_counters(&plan.counters)?;
-    let (mut line, mut rest) = (ProgressLine::new(), &plan.creates[..]);
-    while !rest.is_empty() {
-        let batch;
-        (batch, rest) = rest.split_at(batch_len(rest));
-        writer.create_all(batch, false)?;
-        line.show(|| format!("creating: {} of {} znodes", plan.creates.len() - rest.len(), plan.creates.len()));
+    let mut writer = Writer::new(client, plan);
+    let stop = writer.write(plan).err();
+    let mut parts = Vec::new();
+    if let Some(error) = &stop {
+        parts.push(listed(&format!("{error}. These znodes may lack their changes"), writer.pending.keys()));
     }
-    writer.for_each("setting data and ACLs", &plan.updates, |it| (it.wanted.path, update(client, it)))?;
-    let present = plan.last_acls.iter().filter(|(path, ..)| !writer.absent.contains(path));
-    let (unfinished, finished): (Vec<_>, Vec<_>) = present.partition(|(path, ..)| writer.unfinished.contains(path));
-    writer.for_each("setting ACLs", &finished, |(path, acl, _)| (*path, finish(client, path, acl)))?;
-    if writer.refused.is_empty() {
+    if !writer.refused.is_empty() {
+        let heading = format!("{} of {} changes were refused", writer.refused.len(), plan.lines().count());
+        parts.push(listed(&heading, &writer.refused));
+    }
+    if parts.is_empty() {
         return Ok(());
     }
-    let planned = plan.lines().count();
-    let mut problem = listed(&format!("{} of {planned} changes were refused", writer.refused.len()), &writer.refused);
-    if !unfinished.is_empty() {
-        let heading = "\n  until a further run finishes them, these znodes keep an ACL entry for this client";
-        problem += &listed(heading, unfinished.iter().map(|(path, ..)| path));
+    if !writer.provisional.is_empty() {
+        let heading = "until a further run finishes them, these znodes keep an ACL entry for this client";
+        parts.push(listed(heading, &writer.provisional));
     }
-    Err(Incomplete { problem, error: writer.refused.iter().find_map(Refusal::error).cloned() })
+    let error = stop.or_else(|| writer.refused.iter().find_map(Refusal::error).cloned());
+    Err(Incomplete { problem: parts.join("\n  "), error })
 }
 
 struct Writer<'a> {
@@ -67,9 +60,53 @@ struct Writer<'a> {
     absent: BTreeSet<&'a str>,
     /// The znodes that lack a child, their counter or their data. A further run needs their provisional ACL.
     unfinished: BTreeSet<&'a str>,
+    /// For each znode, the number of its writes that the servers have not confirmed.
+    pending: BTreeMap<&'a str, usize>,
+    /// The znodes that are known to have a provisional ACL, and to await their last one.
+    provisional: BTreeSet<&'a str>,
+    /// The znodes that the plan gives a last ACL.
+    with_last_acl: BTreeSet<&'a str>,
 }
 
 impl<'a> Writer<'a> {
+    fn new(client: &'a Client, plan: &'a Plan<'_>) -> Self {
+        let written = plan.creates.iter().map(|it| &it.wanted).chain(plan.updates.iter().map(|it| &it.wanted));
+        let with_last_acl: BTreeSet<_> = plan.last_acls.iter().map(|(path, ..)| *path).collect();
+        let mut pending = BTreeMap::new();
+        for path in written.map(|it| it.path).chain(plan.raised().map(|(path, _)| path)).chain(with_last_acl.clone()) {
+            *pending.entry(path).or_default() += 1;
+        }
+        let provisional = plan.last_acls.iter().filter(|(_, _, exists)| *exists).map(|(path, ..)| *path).collect();
+        let (absent, unfinished) = Default::default();
+        Self { client, refused: Vec::new(), absent, unfinished, pending, provisional, with_last_acl }
+    }
+
+    fn write(&mut self, plan: &'a Plan<'_>) -> Result<(), Error> {
+        let client = self.client;
+        self.raise_counters(&plan.counters)?;
+        let (mut line, mut rest) = (ProgressLine::new(), &plan.creates[..]);
+        while !rest.is_empty() {
+            let batch;
+            (batch, rest) = rest.split_at(batch_len(rest));
+            self.create_all(batch, false)?;
+            line.show(|| format!("creating: {} of {} znodes", plan.creates.len() - rest.len(), plan.creates.len()));
+        }
+        self.for_each("setting data and ACLs", &plan.updates, |it| (it.wanted.path, update(client, it)))?;
+        let is_ready = |path: &&str| !self.absent.contains(path) && !self.unfinished.contains(path);
+        let ready: Vec<_> = plan.last_acls.iter().filter(|(path, ..)| is_ready(path)).collect();
+        let finished = self.for_each("setting ACLs", &ready, |(path, acl, _)| (*path, finish(client, path, acl)));
+        self.provisional.retain(|path| self.pending.contains_key(path));
+        finished
+    }
+
+    fn confirm(&mut self, path: &'a str) {
+        let count = self.pending.get_mut(path).expect("each write is planned");
+        *count -= 1;
+        if *count == 0 {
+            self.pending.remove(path);
+        }
+    }
+
     /// `write` returns the path that it has written to.
     fn for_each<T: Sync>(
         &mut self,
@@ -77,15 +114,22 @@ impl<'a> Writer<'a> {
         items: &[T],
         write: impl Fn(&T) -> (&'a str, Result<(), Refusal>) + Sync,
     ) -> Result<(), Error> {
-        let refused = each(what, items, |item| {
+        let write = |item: &T| {
             let (path, written) = write(item);
-            Ok(concerning_one(written)?.map(|refusal| (path, refusal)))
-        })?;
-        for (path, refusal) in refused.into_iter().flatten() {
-            self.unfinished.insert(path);
-            self.refused.push(refusal);
+            (path, concerning_one(written))
+        };
+        let mut result = Ok(());
+        for (path, written) in each_until(what, items, write, |(_, written)| written.is_err()).into_iter().flatten() {
+            match written {
+                Ok(None) => self.confirm(path),
+                Ok(Some(refusal)) => {
+                    self.unfinished.insert(path);
+                    self.refused.push(refusal);
+                }
+                Err(error) => result = result.and(Err(error)),
+            }
         }
-        Ok(())
+        result
     }
 
     fn raise_counters(&mut self, counters: &[(&'a str, i32)]) -> Result<(), Error> {
@@ -126,22 +170,31 @@ impl<'a> Writer<'a> {
                 self.absent.insert(first.path);
                 return Ok(());
             }
+        } else {
+            for path in batch.iter().map(|it| it.wanted.path) {
+                self.confirm(path);
+                self.provisional.extend(self.with_last_acl.get(path));
+            }
         }
         let counters = batch.iter().map(|it| (it.wanted.path, it.wanted.counter)).filter(|(_, to)| *to > 0);
         self.raise_counters(&counters.collect::<Vec<_>>())
     }
 }
 
-/// Returns the refusal as a value if it concerns only one znode.
-fn concerning_one(written: Result<(), Refusal>) -> Result<Option<Refusal>, Error> {
+/// Whether further writes would fail too.
+pub(crate) fn is_fatal(error: &Error) -> bool {
     use ErrorCode as Code;
-    let is_fatal = |error: &&Error| match error.code() {
+    match error.code() {
         Some(Code::CONNECTION_LOSS | Code::OPERATION_TIMEOUT | Code::SESSION_EXPIRED) => true,
         Some(code) => matches!(code, Code::AUTH_FAILED | Code::SYSTEM_ERROR),
         None => !matches!(error.kind(), ErrorKind::InvalidPath(_)),
-    };
+    }
+}
+
+/// Returns the refusal as a value if it concerns only one znode.
+fn concerning_one(written: Result<(), Refusal>) -> Result<Option<Refusal>, Error> {
     let refusal = written.err();
-    refusal.as_ref().and_then(Refusal::error).filter(is_fatal).cloned().map_or(Ok(refusal), Err)
+    refusal.as_ref().and_then(Refusal::error).filter(|error| is_fatal(error)).cloned().map_or(Ok(refusal), Err)
 }
 
 /// How many of the next creations go into one request.
@@ -186,7 +239,10 @@ fn create(client: &Client, Create { wanted, acl }: &Create<'_>, may_be_made: boo
         Err(Refusal::TooLong(..)) if wanted.is_large() => {
             check_len(client, wanted.path, wanted.size())?;
             create_as(&Wanted { data: None, ..wanted.clone() })?;
-            set_data(client, wanted, 0)
+            match look_up(client, wanted)? {
+                Live::Found(Found { stat, awaits_data: true, .. }) => set_data(client, wanted, &stat),
+                _ => Err(Error::new("set", Some(wanted.path), ErrorCode::BAD_VERSION).into()),
+            }
         }
         created => created,
     }
@@ -196,51 +252,59 @@ fn update(
     client: &Client,
     Update { wanted, stat, sets_data, sets_acl, meanwhile }: &Update<'_>,
 ) -> Result<(), Refusal> {
-    let (path, mut aversion) = (wanted.path, stat.aversion);
-    // A znode that was created again since the plan can have the same version.
-    let (old_acl, live) = client.retry(|| client.get_acl(path))?;
-    if !is_same_znode(&live, stat) {
-        return Err(Error::new("set", Some(path), ErrorCode::NODE_EXISTS).into());
-    }
+    let (path, mut read, mut old_acl) = (wanted.path, *stat, None);
     if let Some(acl) = meanwhile {
-        set_acl(client, path, acl, aversion)?;
-        aversion += 1;
+        old_acl = Some(client.retry(|| client.get_acl(path))?.0);
+        set_acl(client, path, acl, &read)?;
+        read.aversion += 1;
     }
-    if *sets_data && let Some(refusal) = concerning_one(set_data(client, wanted, stat.version))? {
+    if *sets_data && let Some(refusal) = concerning_one(set_data(client, wanted, &read))? {
         // The application must not stay locked out of its data.
-        if meanwhile.is_some() {
-            set_acl(client, path, &AclList::from_entries(old_acl.iter()), aversion)?;
+        if let Some(old_acl) = old_acl {
+            set_acl(client, path, &AclList::from_entries(old_acl.iter()), &read)?;
         }
         return Err(refusal);
     }
-    wanted.acl.as_ref().filter(|_| *sets_acl).map_or(Ok(()), |acl| set_acl(client, path, acl, aversion))
+    wanted.acl.as_ref().filter(|_| *sets_acl).map_or(Ok(()), |acl| set_acl(client, path, acl, &read))
 }
 
 /// Replaces a provisional ACL. A znode without one belongs to another client by now, and a container may be gone.
 fn finish(client: &Client, path: &str, acl: &AclList<'_>) -> Result<(), Refusal> {
     match client.retry(|| client.get_acl(path)) {
-        Ok((live, stat)) if acl::is_provisional(&live) => set_acl(client, path, acl, stat.aversion),
+        Ok((live, stat)) if acl::is_provisional(&live) => set_acl(client, path, acl, &stat),
         Err(error) if error.code() != Some(ErrorCode::NO_NODE) => Err(error.into()),
         _ => Ok(()),
     }
 }
 
-fn set_data(client: &Client, wanted: &Wanted<'_>, version: i32) -> Result<(), Refusal> {
+fn set_data(client: &Client, wanted: &Wanted<'_>, read: &Stat) -> Result<(), Refusal> {
     let (path, data) = (wanted.path, wanted.bytes());
-    let write = || client.set(path, data, Some(version)).map(drop);
-    once(client, path, wanted.size(), write, |_| Ok(client.get(path)?.0 == data))
+    let is_made = |_| Ok(client.get(path)?.0 == data);
+    let guarded = || client.set_if_unchanged(path, data, read).map(drop);
+    // The very largest data leaves no room for the guard.
+    let checked = || match client.sync(path).and_then(|()| client.exists(path))? {
+        Some(now) if is_same_znode(&now, read) => client.set(path, data, Some(read.version)).map(drop),
+        _ => Err(Error::new("set", Some(path), ErrorCode::BAD_VERSION)),
+    };
+    match once(client, path, wanted.size() + GUARD_BYTES, guarded, is_made) {
+        Err(Refusal::TooLong(..)) => once(client, path, wanted.size(), checked, is_made),
+        written => written,
+    }
 }
 
-fn set_acl(client: &Client, path: &str, acl: &AclList<'_>, version: i32) -> Result<(), Refusal> {
-    let write = || client.set_acl(path, acl, Some(version)).map(drop);
-    once(client, path, path.len() + acl.as_bytes().len(), write, |is_repeated| match client.get_acl(path) {
-        // This client could read the earlier ACL.
-        Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => Ok(is_repeated),
-        read => read.map(|(live, stat)| {
-            // The server replaces the entry `auth` of a provisional ACL.
-            let are_provisional = acl::is_provisional(&live) && acl::is_provisional(&acl.iter().collect::<Vec<_>>());
-            stat.aversion != version && (are_provisional || acl::is_same(&live, acl))
-        }),
+fn set_acl(client: &Client, path: &str, acl: &AclList<'_>, read: &Stat) -> Result<(), Refusal> {
+    let write = || client.set_acl_if_unchanged(path, acl, read).map(drop);
+    once(client, path, path.len() + acl.as_bytes().len() + GUARD_BYTES, write, |is_repeated| {
+        match client.get_acl(path) {
+            // This client could read the earlier ACL.
+            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => Ok(is_repeated),
+            found => found.map(|(live, stat)| {
+                // The server replaces the entry `auth` of a provisional ACL.
+                let are_provisional =
+                    acl::is_provisional(&live) && acl::is_provisional(&acl.iter().collect::<Vec<_>>());
+                stat.aversion != read.aversion && (are_provisional || acl::is_same(&live, acl))
+            }),
+        }
     })
 }
 

@@ -13,7 +13,7 @@ mod probe;
 mod refusal;
 mod wanted;
 
-pub(crate) use apply::apply;
+pub(crate) use apply::{apply, is_fatal};
 pub(crate) use counter::counter_of;
 pub(crate) use live::is_same_znode;
 pub(crate) use plan::{Conflict, Decision, Plan, plan};

@@ -5,9 +5,7 @@ use std::fmt::{self, Display};
 use zoo_runtime::client::Error;
 
 use super::counter::COUNTED_MAX;
-
-/// A failed run lists at most this many znodes.
-const SHOWN_MAX: usize = 20;
+use crate::common::terminal;
 
 /// Why one change was not made. Each text is the znode's path.
 pub(crate) enum Refusal {
@@ -50,7 +48,7 @@ impl Display for Refusal {
     }
 }
 
-/// The heading, and the first items on lines of their own.
+/// The heading, and all items on lines of their own.
 pub(crate) fn listed(heading: &str, items: impl IntoIterator<Item = impl Display>) -> String {
-    items.into_iter().take(SHOWN_MAX).fold(format!("{heading}:"), |text, item| format!("{text}\n    {item}"))
+    items.into_iter().fold(format!("{heading}:"), |text, item| text + "\n    " + &terminal::one_line(&item.to_string()))
 }

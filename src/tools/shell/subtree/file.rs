@@ -11,7 +11,9 @@ use zoo_runtime::client::{Acl, AclList, Id};
 
 use crate::common::copy::acl::is_masked;
 use crate::common::copy::parent;
+use crate::common::{json, terminal};
 use crate::shell::print;
+use crate::text_file::{self, Charset};
 
 const VERSION: u32 = 1;
 
@@ -64,19 +66,18 @@ struct Entry {
 }
 
 pub(super) fn encode(subtree: &Subtree) -> Vec<u8> {
-    let mut out = format!("{{\"version\":{VERSION},\"znodes\":[").into_bytes();
+    let mut out = format!("{{\"version\":{VERSION},\"znodes\":[");
     for (index, (path, znode)) in subtree.iter().enumerate() {
-        out.extend_from_slice(if index == 0 { b"\n" } else { b",\n" });
-        serde_json::to_writer(&mut out, &Row::of(path, znode)).expect("a row has only strings and numbers");
+        out += if index == 0 { "\n" } else { ",\n" };
+        out += &serde_json::to_string(&Row::of(path, znode)).expect("a row has only strings and numbers");
     }
-    out.extend_from_slice(b"\n]}\n");
-    out
+    terminal::lines(&(out + "\n]}\n")).into_owned().into_bytes()
 }
 
 /// Checks the whole file. An error names the place.
 pub(super) fn decode(bytes: &[u8]) -> Result<Subtree, String> {
-    let document: Document =
-        serde_json::from_slice(bytes).map_err(|error| format!("not a file of savetree: {error}"))?;
+    let text = text_file::decode(bytes, Charset::Utf8).map_err(|error| error.to_string())?;
+    let document: Document = json::parse(&text).map_err(|error| format!("not a file of savetree: {error}"))?;
     if document.version != VERSION {
         return Err(format!("the version is {}, and this program reads version {VERSION}", document.version));
     }

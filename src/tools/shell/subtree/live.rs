@@ -7,7 +7,7 @@ use zoo_runtime::client::{AclList, Client, Stat};
 
 use super::file::{Subtree, Znode};
 use crate::common::copy::acl::is_masked;
-use crate::common::copy::{counter_of, parent};
+use crate::common::copy::{counter_of, is_same_znode, parent};
 use crate::shell::failure::Failure;
 use crate::shell::walk::breadth_first;
 
@@ -18,15 +18,19 @@ pub(super) fn is_system(path: &str, stat: &Stat) -> bool {
 
 /// Returns the subtree, and the number of ephemeral znodes that it omits. Fails if any part of it is hidden.
 pub(super) fn read(client: &Client, top: &str, has_acl: bool) -> Result<(Subtree, usize), Failure> {
-    let read = |path: &str| {
+    let read = |path: &str| loop {
         let (data, stat) = client.get_nullable(path)?;
         if stat.ephemeral_owner != SessionId::NONE || path != top && is_system(path, &stat) {
             return Ok((Err(stat), Vec::new()));
         }
-        let acl = has_acl.then(|| client.get_acl(path)).transpose()?.map(|(all, _)| AclList::from_entries(all.iter()));
+        let acl = match has_acl.then(|| client.get_acl(path)).transpose()? {
+            // The data must not be saved with the ACL of a znode that has taken its place.
+            Some((_, later)) if !is_same_znode(&stat, &later) => continue,
+            acl => acl.map(|(all, _)| AclList::from_entries(all.iter())),
+        };
         // The counter must not be older than the children.
         let (children, stat) = if stat.num_children > 0 { client.children_and_stat(path)? } else { (Vec::new(), stat) };
-        Ok((Ok(Znode { data, acl, counter: counter_of(&stat) }), children))
+        return Ok((Ok(Znode { data, acl, counter: counter_of(&stat) }), children));
     };
     let (mut subtree, mut ephemerals) = (Subtree::new(), 0);
     breadth_first(client, top, read, |path, znode| {

@@ -21,6 +21,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
 use crate::common::units::counted;
+use crate::common::{secrets, terminal};
 
 /// The exit codes of `difftree` are those of `diff`.
 const EXIT_DIFFERENT: u8 = 1;
@@ -42,7 +43,7 @@ pub(super) fn save(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
         context.screen.remark(format!("Would save {summary}"));
     } else {
         if name == "-" {
-            context.screen.answer(&file::encode(&subtree));
+            context.screen.answer(&Answer::default().raw(&file::encode(&subtree)));
         } else {
             let written = write(Path::new(name), &file::encode(&subtree), parsed.has("overwrite"));
             written.map_err(|error| format!("cannot write {name}: {error}"))?;
@@ -101,7 +102,7 @@ fn read_live(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree
     let read = if servers.is_empty() {
         live::read(context.client, top, has_acl)
     } else if top.is_empty() || !servers.contains(':') {
-        return Err(format!("{side} is neither /PATH, HOST:PORT/PATH nor file:NAME").into());
+        return Err(format!("{} is neither /PATH, HOST:PORT/PATH nor file:NAME", secrets::without_logins(side)).into());
     } else {
         ConnectString::parse(servers)?;
         let client = context.invocation.client(servers)?.connect_in_background()?;
@@ -111,5 +112,6 @@ fn read_live(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree
 }
 
 fn read_file(context: &Context<'_>, name: &str) -> Result<Subtree, Failure> {
-    file::decode(&context.read_file(name)?).map_err(|problem| format!("{name}: {problem}").into())
+    file::decode(&context.read_file(name)?)
+        .map_err(|problem| format!("{name}: {}", terminal::one_line(&problem)).into())
 }

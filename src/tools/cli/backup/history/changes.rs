@@ -260,7 +260,7 @@ impl<'a> Changes<'a> {
 fn value(view: &View, verb: &str, path: &str) -> String {
     let Some(znode) = view.znode(path) else { return ABSENT.to_owned() };
     match znode.data().map(|bytes| (bytes, str::from_utf8(bytes))) {
-        _ if verb == "setAcl" => format!("{:?}", describe::acl_text(&view.acl(znode.acl_id()).list)),
+        _ if verb == "setAcl" => format!("\"{}\"", describe::acl_text(&view.acl(znode.acl_id()).list)),
         Some((_, Ok(text))) => format!("{text:?}"),
         Some((bytes, Err(_))) => format!("\"{}\"", bytes.escape_ascii()),
         None => "null".to_owned(),
