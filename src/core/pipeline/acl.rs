@@ -5,7 +5,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::auth::{Options, Scheme};
+use super::auth::{Options, Scheme, masked_digest};
 use crate::tree::AclEntry;
 use crate::wire::acl::{Acl, AclList, Id, Perms};
 use crate::wire::error_code::ErrorCode;
@@ -278,10 +278,8 @@ pub fn masked(entry: &AclEntry) -> AclList<'static> {
     let entries: Vec<Acl<'_>> = entry
         .list
         .iter()
-        .map(|acl| match acl.id.id.split_once(':') {
-            Some((user, _)) if acl.id.scheme == "digest" => {
-                Acl { perms: acl.perms, id: Id::new("digest", format!("{user}:x")) }
-            }
+        .map(|acl| match &*acl.id.scheme {
+            "digest" => Acl { perms: acl.perms, id: Id::new("digest", masked_digest(&acl.id.id)) },
             _ => acl,
         })
         .collect();

@@ -51,6 +51,19 @@ pub enum DigestAlgorithm {
 }
 
 impl DigestAlgorithm {
+    /// The algorithms whose hashes have this length in Base64.
+    const fn with_len(len: usize) -> &'static [Self] {
+        match len {
+            24 => &[Self::Md5],
+            28 => &[Self::Sha1],
+            40 => &[Self::Sha224, Self::Sha512_224, Self::Sha3_224],
+            44 => &[Self::Sha256, Self::Sha512_256, Self::Sha3_256],
+            64 => &[Self::Sha384, Self::Sha3_384],
+            88 => &[Self::Sha512, Self::Sha3_512],
+            _ => &[],
+        }
+    }
+
     /// Looks up an algorithm by its Java name, ignoring case. `None` if it is not supported.
     pub fn from_name(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
@@ -237,6 +250,20 @@ pub fn generate_digest(id_password: &str, algorithm: DigestAlgorithm) -> String 
     format!("{user}:{}", algorithm.base64(id_password))
 }
 
+/// The part of a `digest` id that others may see: the user's name. There is none if the credentials had no password,
+/// because the supposed name is then the whole secret.
+pub fn digest_user(id: &str) -> Option<&str> {
+    let (user, hash) = id.split_once(':')?;
+    let is_secret =
+        |algorithm: &DigestAlgorithm| algorithm.base64(user) == hash || algorithm.base64(&id[..=user.len()]) == hash;
+    (!DigestAlgorithm::with_len(hash.len()).iter().any(is_secret)).then_some(user)
+}
+
+/// A `digest` id for those who may not see its hash.
+pub fn masked_digest(id: &str) -> String {
+    format!("{}:x", digest_user(id).unwrap_or_default())
+}
+
 /// The `ip` identity for a client's address. Every connection has this identity without authenticating.
 pub fn ip_identity(peer: IpAddr) -> Id<'static> {
     let text = match peer.to_canonical() {
@@ -389,6 +416,9 @@ mod tests {
         for (algorithm, text, digest) in cases {
             let algorithm = DigestAlgorithm::from_name(algorithm).expect("known");
             assert_eq!(generate_digest(text, algorithm), digest);
+            let shown =
+                ["bob:secret", "secret", "secret:"].map(|text| masked_digest(&generate_digest(text, algorithm)));
+            assert_eq!(shown, ["bob:x", ":x", ":x"]);
         }
         let sha512 = generate_digest("super:test", DigestAlgorithm::Sha512);
         assert!(sha512.starts_with("super:cMAGk13FCMtJkaVQImGEKhjqoGELCiVjYdIhiD8st"), "{sha512}");

@@ -11,6 +11,7 @@ use std::fmt::{Display, Write};
 use zoo_core::ids::SessionId;
 use zoo_core::latency::{Histogram, Stage};
 use zoo_core::replica::message::ServingState;
+use zoo_core::text::{lines, one_line};
 use zoo_core::watch::WatchSummary;
 use zoo_core::wire::op::OpCode;
 
@@ -108,7 +109,7 @@ pub fn answer_not_serving(command: FourLetterCommand, status: &Status) -> String
 fn admp(out: &mut String, status: &Status) {
     let mut object = status.admin_port.clone().unwrap_or_default();
     object["health"] = status.health.as_ref().map(Health::to_json).into();
-    *out = format!("{object}\n");
+    *out = format!("{}\n", one_line(&object.to_string()));
 }
 
 /// Formats the response to a four-letter command. Use this function only while the server is serving requests. The
@@ -160,13 +161,13 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
         }
         FourLetterCommand::Wchc => {
             for (session, paths) in &status.watches {
-                group(out, format_args!("{session}"), paths);
+                group(out, format_args!("{session}"), paths.iter().map(|path| one_line(path)));
             }
             out.push('\n');
         }
         FourLetterCommand::Wchp => {
             for (path, sessions) in by_path(&status.watches) {
-                group(out, format_args!("{path}"), &sessions);
+                group(out, format_args!("{}", one_line(path)), &sessions);
             }
             out.push('\n');
         }
@@ -228,7 +229,7 @@ fn conf(out: &mut String, status: &Status) {
         line(out, "quorumPort=", member.quorum_port);
         line(out, "peerType=", u8::from(member.is_observer));
         // As in Apache, no newline follows the configuration.
-        put(out, format_args!("membership: \n{}", member.membership));
+        put(out, format_args!("membership: \n{}", lines(&member.membership)));
     }
 }
 
@@ -294,7 +295,7 @@ fn dump(out: &mut String, status: &Status) {
     out.push_str("ephemeral nodes dump:\n");
     put(out, format_args!("Sessions with Ephemerals ({}):\n", sessions.ephemerals.len()));
     for (session, paths) in &sessions.ephemerals {
-        group(out, format_args!("{session}:"), paths);
+        group(out, format_args!("{session}:"), paths.iter().map(|path| one_line(path)));
     }
     out.push_str("Connections dump:\n");
     let mut expiring: BTreeMap<_, Vec<String>> = BTreeMap::new();

@@ -3,18 +3,20 @@
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
+use zoo_core::ids::ServerId;
 use zoo_core::latency::{Distribution, Histogram, Namespaces, Operations};
 use zoo_core::wire::op::OpCode;
 
 use super::absent;
-use super::keyed::{Keyed, QuotaSums};
+use super::keyed::{Keyed, LearnerMetrics, QuotaSums};
 use super::metrics::{Counter, Latency, Measure, Metrics};
-use super::status::{LeaderStatus, ResponseBytes, Status};
+use super::status::{LeaderStatus, MonitorStatus, ResponseBytes, Status};
 
 /// Microseconds per millisecond. Times are recorded in microseconds and reported in milliseconds.
 pub(super) const MS: u64 = 1000;
 
 static NO_VALUES: LazyLock<Distribution> = LazyLock::new(Distribution::default);
+static NO_KEYS: LazyLock<Keyed> = LazyLock::new(Keyed::default);
 static NO_LATENCIES: LazyLock<Histogram> = LazyLock::new(Histogram::default);
 
 /// One metric.
@@ -98,7 +100,7 @@ pub(super) fn of_role(status: &Status) -> Vec<Metric<'_>> {
     metrics.extend(monitor.open_files.map(|files| Metric::gauge("open_file_descriptor_count", files)));
     metrics.extend(monitor.open_files_max.map(|files| Metric::gauge("max_file_descriptor_count", files)));
     metrics.extend(absent::GAUGES.iter().map(|name| Metric::gauge(name, 0)));
-    metrics.extend(of_quotas(&monitor.keyed.quotas));
+    metrics.extend(of_quotas(&namespaces(monitor).quotas));
     if let Some(ensemble) = &status.ensemble {
         metrics.push(Metric::gauge("quorum_size", ensemble.quorum_size));
         metrics.extend(ensemble.leader.iter().flat_map(of_leader));
@@ -139,7 +141,7 @@ pub(super) fn of_process(status: &Status) -> Vec<Metric<'_>> {
     let mut metrics = vec![Metric::counter("looking_count", ensemble.map_or(0, |ensemble| ensemble.elections))];
     metrics.extend(of_metrics(&status.monitor.metrics));
     metrics.extend(of_operations(&status.monitor.operations));
-    metrics.extend(of_keys(&status.monitor.keyed));
+    metrics.extend(of_keys(namespaces(&status.monitor), &status.monitor.keyed.learners));
     let summary = |name, value| Metric::single(name, Kind::Summary, value);
     metrics.extend(absent::COUNTERS.iter().map(|name| Metric::counter(name, 0)));
     metrics.extend(absent::SUMMARIES.iter().map(|name| summary(*name, Value::Summary(&NO_VALUES, 1))));
@@ -174,11 +176,16 @@ fn of_operations(operations: &Operations) -> impl Iterator<Item = Metric<'_>> {
     counts.into_iter().map(|(name, count)| Metric::counter(name, count))
 }
 
-fn of_keys(keyed: &Keyed) -> [Metric<'_>; 6] {
+/// The metrics per namespace that the reader may see.
+fn namespaces(monitor: &MonitorStatus) -> &Keyed {
+    if monitor.hides_namespaces { &NO_KEYS } else { &monitor.keyed }
+}
+
+fn of_keys<'a>(keyed: &'a Keyed, learners: &'a BTreeMap<ServerId, LearnerMetrics>) -> [Metric<'a>; 6] {
     let reads = keyed.reads.iter().map(|(key, bytes)| (key, Value::Summary(bytes, 1)));
     let writes = keyed.writes.iter().map(|(key, bytes)| (key, Value::Summary(bytes, 1)));
     let errors = keyed.quota_errors.iter().map(|(key, count)| (key, Value::Integer((*count).into())));
-    let learners = || keyed.learners.iter().map(|(server, learner)| (server.0, learner));
+    let learners = || learners.iter().map(|(server, learner)| (server.0, learner));
     let queue_sizes = learners().map(|(id, learner)| (id, Value::Summary(&learner.queue_size, 1)));
     let queue_times = learners().map(|(id, learner)| (id, Value::Latency(&learner.queue_time)));
     let acks = learners().filter_map(|(id, learner)| Some((id, Value::Latency(learner.ack_latency.as_ref()?))));

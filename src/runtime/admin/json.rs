@@ -6,6 +6,8 @@
 
 use std::fmt::{self, Display, Write};
 
+use zoo_core::text::one_line;
+
 /// The members of an object, in the order in which they are printed.
 pub type Fields = Vec<(String, Json)>;
 
@@ -77,7 +79,7 @@ impl Json {
 }
 
 fn print_string(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
-    out.write_str(&serde_json::to_string(text).map_err(|_| fmt::Error)?)
+    out.write_str(&one_line(&serde_json::to_string(text).map_err(|_| fmt::Error)?))
 }
 
 impl Display for Json {

@@ -311,6 +311,8 @@ pub struct MonitorStatus {
     pub metrics: Metrics,
     /// Metrics per namespace and per learner.
     pub keyed: Keyed,
+    /// Whether the reader may not list the root, and so gets no metrics per namespace.
+    pub hides_namespaces: bool,
     /// Latencies by operation, merged across threads.
     pub operations: Operations,
     /// Latencies by stage, merged across threads.

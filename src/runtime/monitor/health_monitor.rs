@@ -76,6 +76,8 @@ struct Published {
     at: Instant,
     /// Since this time, a leader has had outstanding proposals and has committed none. Otherwise it equals `at`.
     last_progress: Instant,
+    /// The seconds in which the state was [fatal for Apache](State::is_fatal_for_apache), and when the last of them ends.
+    fatal_seconds: (u64, Instant),
 }
 
 impl Published {
@@ -85,7 +87,8 @@ impl Published {
             (ensemble.serving_state == ServingState::Leading).then_some((ensemble.epoch, ensemble.commits))
         };
         let is_stalled = waiting(&condition).is_some() && waiting(&condition) == waiting(&self.condition);
-        Self { condition, at: now, last_progress: if is_stalled { self.last_progress } else { now } }
+        let last_progress = if is_stalled { self.last_progress } else { now };
+        Self { condition, at: now, last_progress, fatal_seconds: self.fatal_seconds }
     }
 }
 
@@ -101,7 +104,7 @@ impl HealthMonitor {
         Self {
             shards: (0..shards).map(|_| AtomicU64::new(now.0)).collect(),
             id: condition.ensemble.is_some().then_some(id),
-            replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now })),
+            replica: Mutex::new(Arc::new(Published { condition, at: now, last_progress: now, ..Published::default() })),
             backup: Mutex::default(),
             nearly_full: Mutex::default(),
             credentials,
@@ -131,7 +134,19 @@ impl HealthMonitor {
     /// the lock to read the previous condition. The replica must not wait for that lock, because health checks run on a
     /// low-priority thread.
     pub(crate) fn try_publish(&self, condition: Condition, now: Instant) -> bool {
-        self.replica.try_lock().map(|mut published| *published = Arc::new(published.next(condition, now))).is_ok()
+        let Ok(mut published) = self.replica.try_lock() else { return false };
+        let mut next = published.next(condition, now);
+        let (count, counted_until) = next.fatal_seconds;
+        if now >= counted_until && self.state_in_role(&next, true).is_fatal_for_apache() {
+            next.fatal_seconds = (count + 1, now + Duration::from_secs(1));
+        }
+        *published = Arc::new(next);
+        true
+    }
+
+    /// The value of `unrecoverable_error_count`. It grows for as long as the cause lasts, so that an alert on its increase does too.
+    pub(crate) fn fatal_seconds(&self) -> u64 {
+        self.replica.lock().unwrap_or_else(PoisonError::into_inner).fatal_seconds.0
     }
 
     /// Publishes the state of the archive.

@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use thiserror::Error;
+use zoo_core::text::is_unsafe;
 
 use crate::os::process::memory::Usage;
 
@@ -29,7 +30,7 @@ pub(crate) const ENTRY_BYTES: usize = 256;
 /// escapes, in a buffer that may be half empty.
 pub(crate) fn path_bytes(path: &str) -> usize {
     // An `exists` watch may have any characters in its path. JSON needs up to six bytes for one.
-    let escaped = path.bytes().filter(|byte| matches!(byte, ..b' ' | b'"' | b'\\')).count();
+    let escaped = path.chars().filter(|&letter| is_unsafe(letter) || matches!(letter, '\t' | '"' | '\\')).count();
     ENTRY_BYTES + 2 * path.len() + 2 * (path.len() + 5 * escaped)
 }
 

@@ -8,6 +8,7 @@
 //! | `recorded` | merges the measurements of all threads, and derives Apache's other metrics |
 //! | `status_reports`, `summary` | merge an answer into a status, or into the console's sample |
 //! | [`listings`], `list_query`, `watch_list` | lists of connections and watches, and their memory limit |
+//! | `sight` | hides the names that the ACLs hide from a reader |
 //! | [`top`] | who causes the load, and what fills the tree |
 //! | `health_monitor`, `diagnosis` | judge the server's health, and explain why a member waits |
 //! | [`disk_monitor`], `space_monitor` | warn of a slow or hanging disk, and measure its free space |
@@ -24,6 +25,7 @@ pub(crate) mod meters;
 mod pauses;
 pub(crate) mod query;
 pub(crate) mod recorded;
+mod sight;
 pub(crate) mod space_monitor;
 pub(crate) mod status_reports;
 mod summary;
@@ -32,5 +34,6 @@ mod watch_list;
 
 pub use info::ServerInfo;
 pub use list_query::{ListQuery, ListResult};
+pub use sight::Sight;
 pub use status_reports::{Inspection, StatusReports};
 pub use summary::ServerSummary;

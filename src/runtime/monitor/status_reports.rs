@@ -4,10 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use zoo_core::ids::Zxid;
+use zoo_core::pipeline::auth;
 use zoo_core::replica::message::{EnsembleReport, LearnerReport, ReplicaReport, ServingState};
 use zoo_core::shard::ShardStats;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::Version;
+use zoo_core::wire::acl::Id;
 
 use super::diagnosis::diagnose;
 use super::info::ServerInfo;
@@ -22,6 +24,7 @@ use crate::os::{clock, process};
 
 use super::query::QueryResult;
 use super::recorded::recorded;
+use super::sight::Sight;
 use super::watch_list::WatchCount;
 
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
@@ -33,12 +36,17 @@ pub struct StatusReports {
     pub(crate) version: Version,
     pub(crate) serving_state: ServingState,
     pub(crate) is_serving: bool,
+    pub(crate) has_current_acls: bool,
+    pub(crate) auth: auth::Options,
+    /// The identities that decide which names of znodes the status has.
+    pub(crate) reader: Vec<Id<'static>>,
     /// When the server took its current role.
     pub(crate) since: Instant,
     pub(crate) listings: Arc<Listings>,
     /// The reports of the replica and all shards, if the command needs them.
     pub(crate) query_result: Option<Box<QueryResult>>,
     pub(crate) info: Arc<ServerInfo>,
+    pub(crate) fatal_seconds: u64,
     pub(crate) handshakes: u64,
     pub(crate) http_metrics: Option<Arc<Mutex<Metrics>>>,
 }
@@ -53,6 +61,8 @@ pub struct Inspection {
     pub serving_state: ServingState,
     /// Whether the server accepts clients in its current role.
     pub is_serving: bool,
+    /// Whether the ACLs in `version` can be trusted. A member without a leader, or with an overdue lease, may have missed a change.
+    pub has_current_acls: bool,
     /// The replica's report, if the command needs it.
     pub replica: Option<ReplicaReport>,
     /// Time since startup, milliseconds.
@@ -62,6 +72,13 @@ pub struct Inspection {
 }
 
 impl StatusReports {
+    /// Lets the status have the names of znodes that a reader with these identities [may see](Sight). Otherwise it has
+    /// those that everybody may see.
+    #[must_use]
+    pub fn for_reader(self, identities: Vec<Id<'static>>) -> Self {
+        Self { reader: identities, ..self }
+    }
+
     /// Merges the reports with their lists of connections, sessions and watches, and formats them. The result counts
     /// towards the memory limit for listings until it is dropped. This may block on file access, and may take long.
     ///
@@ -88,9 +105,21 @@ impl StatusReports {
         }
         self.add_http_metrics();
         let uptime_ms = clock::now().since(self.info.started).as_millis() as u64;
-        let Self { status, version, serving_state, is_serving, listings, .. } = self;
+        // The metrics must not vanish in an election, so they rely on the last known ACL of the root.
+        let sight = Sight { view: Some(&self.version), identities: &self.reader, options: &self.auth };
+        self.status.monitor.hides_namespaces = !sight.may_list("/");
+        let Self { status, version, serving_state, is_serving, has_current_acls, listings, .. } = self;
         let replica = query_result.map(|query_result| query_result.replica);
-        Inspection { status, version, serving_state, is_serving, replica, uptime_ms, reservation: listings.begin() }
+        Inspection {
+            status,
+            version,
+            serving_state,
+            is_serving,
+            has_current_acls,
+            replica,
+            uptime_ms,
+            reservation: listings.begin(),
+        }
     }
 
     /// The output of the four-letter command. This may block, like [`StatusReports::render`].
@@ -149,6 +178,7 @@ impl StatusReports {
             status.monitor.before_reset = query_result.before_reset.clone();
             status.monitor.keyed.quotas = keyed::quotas(&self.version);
             status.monitor.metrics.add(Counter::TlsHandshakes, self.handshakes);
+            status.monitor.metrics.add(Counter::UnrecoverableErrors, self.fatal_seconds);
         } else {
             let slow_syncs = query_result.replica.metrics.counter(Counter::SlowSyncs);
             status.monitor.metrics.add(Counter::SlowSyncs, slow_syncs.unwrap_or(0));
@@ -191,11 +221,13 @@ impl StatusReports {
         // Reserve path by path, so that a refusal does not take the time of reading all paths.
         watch_bytes.chain(ephemeral_bytes).chain([other_bytes]).try_for_each(|bytes| reservation.grow(bytes))?;
 
-        let status = &mut self.status;
+        let view = self.has_current_acls.then_some(&*self.version);
+        let (status, sight) = (&mut self.status, Sight { view, identities: &self.reader, options: &self.auth });
         status.connections = connections().cloned().collect();
         for (path, sessions) in watched() {
+            let path = sight.shown(path);
             for session in sessions {
-                status.watches.entry(*session).or_default().insert(path.to_owned());
+                status.watches.entry(*session).or_default().insert(path.to_string());
             }
         }
         status.watch_summary = WatchCount::summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
@@ -205,7 +237,8 @@ impl StatusReports {
             status.sessions.expiring.entry(at).or_default().insert(session.session);
         }
         for session in owners() {
-            status.sessions.ephemerals.insert(session, self.version.ephemerals(session).map(str::to_owned).collect());
+            let paths = self.version.ephemerals(session).map(|path| sight.shown(path).into_owned());
+            status.sessions.ephemerals.insert(session, paths.collect());
         }
         Ok(())
     }

@@ -6,10 +6,8 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use zoo_core::ids::ServerId;
-use zoo_core::pipeline::{acl, auth};
 use zoo_core::shard::{Sample, Traffic};
 use zoo_core::tree::{SEQUENCE_HIGH, View};
-use zoo_core::wire::acl::{Id, Perms};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::path::abridged;
 
@@ -112,17 +110,6 @@ fn shown(path: &str, end: usize) -> String {
 
 fn below(path: &str) -> String {
     format!("{}/*", path.trim_end_matches('/'))
-}
-
-/// The part of a path that a reader with these identities could find by listing children from the root on.
-pub fn visible(view: &View, identities: &[Id<'_>], options: &auth::Options, path: &str) -> String {
-    let may_list = |parent: &str| {
-        let znode = view.znode(parent);
-        znode.is_some_and(|znode| acl::check(view.acl(znode.acl_id()), Perms::READ, identities, options).is_ok())
-    };
-    let path = abridged(path);
-    let mut parents = path.match_indices('/').map(|(at, _)| &path[..at.max(1)]);
-    parents.find(|parent| !may_list(parent)).map_or_else(|| path.to_string(), below)
 }
 
 /// The fullest of the znodes that have used three quarters of their sequence numbers, or of `client_buffer_bytes` for the list

@@ -13,6 +13,7 @@ use hyper::body::Incoming;
 use hyper::header::{ALLOW, CONTENT_TYPE, HeaderName, HeaderValue};
 use hyper::{HeaderMap, StatusCode};
 use rustls::pki_types::CertificateDer;
+use zoo_core::text::lines;
 use zoo_runtime::server::inspector::Unavailable;
 
 /// The content type of JSON.
@@ -118,6 +119,11 @@ pub(super) fn empty(status: StatusCode) -> Response {
 /// A response with a complete body.
 pub(super) fn whole(status: StatusCode, content_type: &'static str, body: impl Into<Bytes>) -> Response {
     empty(status).with_header(CONTENT_TYPE, content_type).map(|_| Body::Whole(body.into()))
+}
+
+/// A response with JSON from `serde_json`, which leaves some characters raw that a terminal obeys.
+pub(super) fn json_text(status: StatusCode, text: &str) -> Response {
+    whole(status, JSON, lines(text).into_owned())
 }
 
 /// An error response with one line of text.

@@ -58,6 +58,8 @@ impl Exporter {
     /// Moves the sliding window of the summaries forward, using the newly observed status. See [`Window::advance`].
     pub(super) fn advance(&self, Inspection { mut status, .. }: Inspection) {
         status.monitor.undo_resets();
+        // The window serves all readers.
+        status.monitor.hides_namespaces = false;
         self.window().advance(&status, clock::now());
     }
 

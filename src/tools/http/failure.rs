@@ -6,7 +6,7 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
 
-use super::exchange::{JSON, Response, whole};
+use super::exchange::{Response, json_text};
 
 /// An error response. It has a constant code for the web page to evaluate, and a message to show to the user.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Failure {
     }
 
     pub(super) fn into_response(self) -> Response {
-        whole(self.status, JSON, json!({ "code": self.code, "message": self.message }).to_string())
+        json_text(self.status, &json!({ "code": self.code, "message": self.message }).to_string())
     }
 }
 

@@ -8,7 +8,7 @@ use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 
 use super::context::Context;
-use super::exchange::{JSON, Peer, Request, Response, WithHeader, error_text, method_not_allowed, parameter, whole};
+use super::exchange::{Peer, Request, Response, WithHeader, error_text, json_text, method_not_allowed, parameter};
 use super::tree_access::health_for;
 
 /// The states that a readiness request may list in `?allow=` to count them as ready. The operator has chosen the
@@ -52,5 +52,5 @@ fn respond(
     let starting = |_| Health { voters: context.options.voters, ..Health::new(State::Starting) };
     let health = health_for(context, peer, request.headers()).unwrap_or_else(starting);
     let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
-    whole(status, JSON, format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")
+    json_text(status, &format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")
 }

@@ -7,12 +7,12 @@ use hyper::{Method, StatusCode};
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::health::Health;
 use zoo_runtime::admin::prometheus::{Format, Window};
-use zoo_runtime::monitor::Inspection;
+use zoo_runtime::monitor::StatusReports;
 use zoo_runtime::server::inspector::Unavailable;
 
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, WithHeader, method_not_allowed, unavailable, whole};
-use super::tree_access::health_for;
+use super::tree_access::{health_for, reader};
 
 /// Answers a Prometheus scrape. `POST` is allowed because Apache's metrics provider allows it.
 pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Request) -> Response {
@@ -27,12 +27,14 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         let (context, format) = (context.clone(), format.clone());
         let nearly_full =
             health_for(&context, peer, request.headers()).map(|health| health.nearly_full).unwrap_or_default();
-        move |mut inspection: Inspection| {
+        let reader = reader(&context, peer, request.headers(), Vec::new());
+        move |reports: StatusReports| {
+            let mut inspection = reports.for_reader(reader).finish();
             inspection.status.health = inspection.status.health.map(|health| Health { nearly_full, ..health });
             context.exporter.of_running(inspection, &format)
         }
     };
-    let body = match context.inspect(FourLetterCommand::Mntr, render).await {
+    let body = match context.gather(FourLetterCommand::Mntr, render).await {
         Ok(body) => body,
         Err(Unavailable::Starting) => context.exporter.of_starting(&format),
         Err(reason) => return unavailable(reason),

@@ -49,20 +49,32 @@ pub(super) fn authorize_reader(
     admitted(context, proved)
 }
 
-/// Where clients must log in, a stranger does not see the paths of ephemerals and watches either. A certificate that the admin
-/// port has accepted is enough.
-pub(super) fn authorize_paths(
+/// The identities that decide which names of znodes a report shows. Reports also serve those who may not browse the tree,
+/// but only their logins count then.
+pub(super) fn reader(
     context: &Context,
     peer: &Peer,
     headers: &HeaderMap,
     mut proved: Vec<Id<'static>>,
-) -> Result<(), Failure> {
-    let rules = &context.options.clients;
+) -> Vec<Id<'static>> {
     let login = |token: &HeaderValue| context.console.login(token.as_bytes(), peer.address.ip());
     proved.extend(headers.get(TOKEN).and_then(login).into_iter().flatten());
+    proved.extend(authorize_reader(context, peer, headers, proved.clone()).into_iter().flatten());
+    proved
+}
+
+/// Returns the [`reader`] of the paths of ephemerals and watches. Where clients must log in, a stranger sees none. A
+/// certificate that the admin port has accepted is enough.
+pub(super) fn authorize_paths(
+    context: &Context,
+    peer: &Peer,
+    headers: &HeaderMap,
+    proved: Vec<Id<'static>>,
+) -> Result<Vec<Id<'static>>, Failure> {
+    let (rules, proved) = (&context.options.clients, reader(context, peer, headers, proved));
     let counts = |id: &Id<'_>| ["super", "sasl"].contains(&&*id.scheme) || rules.enforced_schemes.contains(&*id.scheme);
     if !rules.requires_login || peer.certificate_subject.is_some() || proved.iter().any(counts) {
-        return Ok(());
+        return Ok(proved);
     }
     let message = "This server requires clients to authenticate, so paths need a login too. Log in at the console's tree, \
                    send the header Authorization, or present a certificate (admin.needClientAuth).";

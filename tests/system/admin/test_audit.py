@@ -153,6 +153,8 @@ def comparable(records):
 
 
 def compare(apaches, ours, least):
+    """Only Apache logs the hash of a password."""
+    apaches = [{key: value.replace(digest_id("bob:password"), "bob:x") for key, value in record.items()} for record in apaches]
     for number, (theirs, own) in enumerate(itertools.zip_longest(comparable(apaches), comparable(ours)), 1):
         assert theirs == own, f"line {number} differs:\n  Apache: {theirs}\n  ours:   {own}"
     assert len(ours) >= least, f"only {len(ours)} lines"

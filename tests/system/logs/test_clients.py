@@ -80,7 +80,7 @@ REQUESTS = {
     i32(2 << 20): "jute.maxbuffer",
     frame(i32(1) + i32(777)): "does not support",
     frame(i32(-4) + i32(Op.AUTH)): "malformed request",
-    frame(i32(-4) + i32(Op.AUTH) + auth_body("a\nb", b"hunter2")): r'scheme="a\nb"',
+    frame(i32(-4) + i32(Op.AUTH) + auth_body("a\nb", b"hunter2")): 'scheme="(unknown)"',
 }
 
 

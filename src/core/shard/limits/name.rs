@@ -7,6 +7,8 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+use crate::pipeline::auth::digest_user;
+use crate::text::is_unsafe;
 use crate::wire::acl::Id;
 
 /// A longer user name is cut to this many bytes.
@@ -15,7 +17,7 @@ const USER_BYTES_MAX: usize = 200;
 /// The schemes whose identities name a user.
 const SCHEMES: [&str; 3] = ["digest", "sasl", "x509"];
 
-/// A client's address or identity, such as `ip:10.0.0.7` or `sasl:kafka`. It has no password hash and no control character.
+/// A client's address or identity, such as `ip:10.0.0.7` or `sasl:kafka`. It has no secret and no control character.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClientName(Arc<str>);
 
@@ -34,11 +36,13 @@ impl ClientName {
 
     /// Returns `None` unless the identity names a user.
     pub(crate) fn of_identity(id: &Id<'_>) -> Option<Self> {
-        let user = if id.scheme == "digest" { id.id.split(':').next()? } else { &id.id };
+        Self::of_user(&id.scheme, if id.scheme == "digest" { digest_user(&id.id)? } else { &id.id })
+    }
+
+    fn of_user(scheme: &str, user: &str) -> Option<Self> {
         let user = &user[..user.floor_char_boundary(USER_BYTES_MAX)];
-        SCHEMES
-            .contains(&&*id.scheme)
-            .then(|| Self(format!("{}:{user}", id.scheme).replace(char::is_control, "?").into()))
+        let is_replaced = |letter| is_unsafe(letter) || letter == '\t';
+        SCHEMES.contains(&scheme).then(|| Self(format!("{scheme}:{user}").replace(is_replaced, "?").into()))
     }
 
     /// The name as text.
@@ -55,7 +59,8 @@ impl FromStr for ClientName {
         if let Ok(address) = text.strip_prefix("ip:").unwrap_or(text).parse() {
             return Ok(Self::of_address(address));
         }
-        let name = text.split_once(':').and_then(|(scheme, user)| Self::of_identity(&Id::new(scheme, user)));
+        let parts = text.split_once(':').filter(|(scheme, user)| *scheme != "digest" || !user.contains(':'));
+        let name = parts.and_then(|(scheme, user)| Self::of_user(scheme, user));
         // A text that the server would shorten could match no client. With `digest`, its rest may be a password.
         let shown =
             || text.splitn(3, ':').take(if text.starts_with("digest:") { 2 } else { 3 }).collect::<Vec<_>>().join(":");

@@ -19,9 +19,10 @@ use crate::wire::jute::{Put, Reader, put_frame};
 use crate::wire::op::OpCode;
 use crate::wire::request::AuthRequest;
 
-/// The maximum number of characters to log from the name of a user or a scheme. The client chooses the name, so it can
-/// be very long.
+/// The maximum number of characters to log from the name of a user. The client chooses the name, so it can be very long.
 const NAME_LOGGED_MAX: usize = 32;
+
+const LOGGED_SCHEMES: [&str; 8] = ["digest", "ip", "sasl", "x509", "ensemble", "auth", "world", "super"];
 
 impl Shard {
     /// The operation and the body of the request that waits for [`Self::finish_login`].
@@ -143,7 +144,8 @@ impl Shard {
             }
             Err(auth::AuthFailed) => {
                 self.stats.auth_failed += 1;
-                let scheme: String = request.scheme.chars().take(NAME_LOGGED_MAX).collect();
+                // A client that has swapped the two arguments sends its credentials as the scheme.
+                let scheme = LOGGED_SCHEMES.into_iter().find(|known| *known == request.scheme).unwrap_or("(unknown)");
                 tracing::warn!(
                     target: "client",
                     peer = %connection.peer, session = %connection.session,

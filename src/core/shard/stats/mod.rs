@@ -133,7 +133,9 @@ impl Shard {
 #[inline]
 pub(super) fn first_path_bytes(op: OpCode, body: &[u8]) -> &[u8] {
     let mut reader = Reader::new(body);
-    if matches!(op, OpCode::MULTI | OpCode::MULTI_READ) && MultiHeader::decode(&mut reader).is_err() {
+    let is_multi = matches!(op, OpCode::MULTI | OpCode::MULTI_READ);
+    // A login begins with credentials.
+    if matches!(op, OpCode::AUTH | OpCode::SASL) || is_multi && MultiHeader::decode(&mut reader).is_err() {
         return &[];
     }
     reader.buffer().ok().flatten().unwrap_or_default()

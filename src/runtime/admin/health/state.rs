@@ -150,6 +150,11 @@ impl State {
         self.remedy().is_some()
     }
 
+    /// Whether Apache's process would have ended in this state. Alert rules for Apache watch for that end.
+    pub const fn is_fatal_for_apache(self) -> bool {
+        matches!(self, Self::DiskFull | Self::MemoryFull)
+    }
+
     /// Whether the process should keep running.
     pub const fn is_live(self) -> bool {
         !matches!(self, Self::Stuck)

@@ -1,5 +1,6 @@
 //! The server's [`Health`] as metric families. The alert rules read these, so that they share the server's judgment.
 
+use zoo_core::text::one_line;
 use zoo_core::time::WallTime;
 use zoo_core::wire::trust::Trust;
 
@@ -39,8 +40,8 @@ fn of_memory_quota(quota: MemoryQuota) -> [Family; 2] {
 fn of_nearly_full(znodes: &[NearlyFull]) -> Family {
     let mut family = gauge("zoo_nearly_full_ratio", "How much of a limit a znode has used, from three quarters on.");
     for znode in znodes {
-        let labels =
-            vec![("warning", znode.warning.name().to_owned()), ("path", znode.path.clone().unwrap_or_default())];
+        let path = one_line(znode.path.as_deref().unwrap_or_default()).into_owned();
+        let labels = vec![("warning", znode.warning.name().to_owned()), ("path", path)];
         // Hidden paths may be equal. The fullest znode comes first.
         if family.series.iter().all(|series| series.labels != labels) {
             family.series.push(Series { labels, value: Value::Number(znode.ratio()) });

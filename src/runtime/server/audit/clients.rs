@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
+use zoo_core::pipeline::auth::digest_user;
 use zoo_core::replica::message::{ConnectionId, Write};
 use zoo_core::wire::acl::Id;
 
@@ -79,14 +80,14 @@ impl Clients {
 /// name for which `is_new` returns true is listed even if it does not fit.
 fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client> {
     let (mut names, mut space, mut is_complete) = (Vec::new(), REPEATED_BYTES_MAX, true);
-    for (id, name) in write.identities.iter().filter_map(|id| Some((id, user_name(id)?))) {
-        if let Some(rest) = space.checked_sub(name.len() + 1) {
+    for (id, claimed) in write.identities.iter().filter_map(|id| Some((id, claimed_name(id)?))) {
+        if let Some(rest) = space.checked_sub(claimed.len() + 1) {
             space = rest;
         } else if !is_new(id) {
             is_complete = false;
             continue;
         }
-        names.push(name);
+        names.extend(user_name(id));
     }
     if !is_complete {
         names.push(OMITTED);
@@ -95,7 +96,12 @@ fn describe(write: &Write, is_new: impl Fn(&Id<'static>) -> bool) -> Arc<Client>
     Arc::new(Client { session: write.session, address, users: names.join(",") })
 }
 
+/// The name, unless it is a secret. Finding that out takes a hash, so ask only for the names that fit.
 pub(super) fn user_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
+    claimed_name(id).filter(|_| id.scheme != "digest" || digest_user(&id.id).is_some())
+}
+
+fn claimed_name<'i>(id: &'i Id<'_>) -> Option<&'i str> {
     let name = match &*id.scheme {
         // Leave the `super` identity out of the audit record. The record already lists the identity with which the
         // super user logged in.

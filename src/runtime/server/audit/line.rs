@@ -7,6 +7,7 @@ use std::fmt::Write as _;
 
 use zoo_core::ids::SessionId;
 use zoo_core::pipeline::{CONFIG_PATH, auth};
+use zoo_core::text::is_unsafe;
 use zoo_core::wire::acl::{AclList, Perms};
 use zoo_core::wire::create_mode::CreateMode;
 
@@ -90,9 +91,8 @@ impl Format {
         }
         let mut escapes = 0;
         for letter in value.chars() {
-            // Besides control characters, escape U+2028 and U+2029, because some tools split lines there. Also escape
-            // U+FFFD, which replaces invalid UTF-8.
-            let is_special = letter.is_control() || matches!(letter, '\u{2028}' | '\u{2029}' | '\u{fffd}');
+            // A tab separates the fields, and U+FFFD replaces invalid UTF-8.
+            let is_special = is_unsafe(letter) || matches!(letter, '\t' | '\u{fffd}');
             escapes += usize::from(is_special);
             match letter {
                 '"' | '\\' if self == Self::Json => out.extend(['\\', letter]),
@@ -112,9 +112,15 @@ impl Format {
 fn acl_text(acl: &AclList<'_>) -> String {
     let mut text = String::new();
     for entry in acl.iter() {
-        // zkCli's users write `auth:USER:PASSWORD`, although the server ignores that id.
-        let id =
-            if entry.id.scheme == "auth" { entry.id.id.split(':').next().unwrap_or_default() } else { &entry.id.id };
+        let (id, user) = (&*entry.id.id, entry.id.id.split_once(':').map(|(user, _)| user));
+        let id = match &*entry.id.scheme {
+            "world" | "ip" | "x509" => id,
+            "sasl" => user.unwrap_or(id),
+            // The hash allows guessing the password, and people write the password there by mistake.
+            "digest" => &auth::masked_digest(id),
+            // zkCli's users write `auth:USER:PASSWORD`, although the server ignores that id.
+            _ => user.unwrap_or_default(),
+        };
         text.extend([&*entry.id.scheme, ":", id, ":"]);
         text.extend(PERMISSIONS.iter().filter(|(perms, _)| entry.perms.intersects(*perms)).map(|(_, letter)| letter));
     }

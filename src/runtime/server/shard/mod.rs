@@ -44,7 +44,7 @@ use crate::admin::health::{Health, LimitStatus, State as HealthState};
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::monitor::command_waiters::CommandWaiters;
 use crate::monitor::query::{Query, QueryResult};
-use crate::monitor::{ListQuery, ListResult, StatusReports, top};
+use crate::monitor::{ListQuery, ListResult, Sight, StatusReports, top};
 use crate::os::clock;
 use crate::os::executor::inbox::{Receiver, Sender};
 use crate::os::executor::workers::Workers;
@@ -427,8 +427,9 @@ impl Host {
     /// Health checks need no login, so they show only what everybody may read.
     fn report_nearly_full(&self, version: &Version) {
         let mut znodes = top::nearly_full(version, self.options.core.client_buffer_bytes);
+        let sight = Sight { view: Some(version), identities: &[], options: &self.options.core.auth };
         for path in znodes.iter_mut().filter_map(|znode| znode.path.as_mut()) {
-            *path = top::visible(version, &[], &self.options.core.auth, path);
+            *path = sight.shown(path).into_owned();
         }
         self.shared.health_monitor.try_publish_nearly_full(znodes);
     }

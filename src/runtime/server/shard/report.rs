@@ -18,6 +18,7 @@ use zoo_core::shard::Shard;
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::Watcher;
 
+use crate::admin::health::State;
 use crate::admin::status::{MonitorStatus, ServerStatus, Status};
 use crate::admin::{self, FourLetterCommand};
 use crate::monitor::listings::{SMALL_BYTES_MAX, TooLarge};
@@ -222,10 +223,14 @@ impl Host {
             version: shard.version().clone(),
             serving_state: shard.serving_state(),
             is_serving: shard.serves(),
+            has_current_acls: shard.serves() && self.shared.health().state != State::LeaseOverdue,
+            auth: self.options.core.auth.clone(),
+            reader: Vec::new(),
             since: shard.role_since(),
             listings: self.shared.listings.clone(),
             query_result,
             info: self.options.info.clone(),
+            fatal_seconds: self.shared.health_monitor.fatal_seconds(),
             handshakes: self.shared.handshakes.load(Ordering::Relaxed),
             http_metrics: self.shared.http_metrics.get().cloned(),
         }

@@ -79,11 +79,28 @@ pub(super) async fn authorize(
     result.map(|()| audit)
 }
 
-/// Checks that the client may see the paths of ephemerals and watches.
-pub(super) async fn authorize_paths(context: &Context, peer: &Peer, headers: &HeaderMap) -> reply::Result<()> {
-    let has_login = context.options.clients.requires_login && headers.contains_key(AUTHORIZATION);
-    let proved = if has_login { identities(context, headers, peer).await? } else { Vec::new() };
-    Ok(tree_access::authorize_paths(context, peer, headers, proved)?)
+/// The identities that decide which names of znodes the response to `command` shows.
+pub(super) async fn reader(
+    context: &Context,
+    peer: &Peer,
+    command: Command,
+    headers: &HeaderMap,
+) -> reply::Result<Vec<Id<'static>>> {
+    let has_paths = matches!(command, Command::Dump | Command::Watches | Command::WatchesByPath);
+    if !has_paths && command != Command::Monitor {
+        return Ok(Vec::new());
+    }
+    let proved = match identities(context, headers, peer).await {
+        Err(Refusal::NoCredentials) => Vec::new(),
+        // These commands need no login in Apache, so the header may be meant for a proxy.
+        Err(_) if !(has_paths && context.options.clients.requires_login) => Vec::new(),
+        proved => proved?,
+    };
+    if has_paths {
+        Ok(tree_access::authorize_paths(context, peer, headers, proved)?)
+    } else {
+        Ok(tree_access::reader(context, peer, headers, proved))
+    }
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.

@@ -87,10 +87,8 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
     } else if command == Command::Top {
         top::run(context, peer, request).await
     } else {
-        if matches!(command, Command::Dump | Command::Watches | Command::WatchesByPath) {
-            access::authorize_paths(context, peer, request.headers()).await?;
-        }
-        queries::run(context, command, request).await
+        let reader = access::reader(context, peer, command, request.headers()).await?;
+        queries::run(context, command, reader, request).await
     }
 }
 

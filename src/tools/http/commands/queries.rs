@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use zoo_core::time::WallTime;
+use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::command::Command;
 use zoo_runtime::admin::json::Fields;
 use zoo_runtime::admin::{Status, report};
@@ -17,13 +18,19 @@ use crate::http::exchange::{Request, parameter};
 
 const TRACE_MASK_MISSING: &str = "setTraceMask requires long traceMask argument";
 
-pub(super) async fn run(context: &Arc<Context>, command: Command, request: Request) -> reply::Result {
+pub(super) async fn run(
+    context: &Arc<Context>,
+    command: Command,
+    reader: Vec<Id<'static>>,
+    request: Request,
+) -> reply::Result {
     if command == Command::SetTraceMask {
         return set_trace_mask(context, parameter(&request, "traceMask").as_deref());
     }
     let shared = context.clone();
     let render = move |inspection| check_serving(command, &inspection).map(|()| body(&shared, command, inspection));
-    Ok(reply::ok(context.gather(command.four_letter(), |reports: StatusReports| reports.render(render)).await??))
+    let render = |reports: StatusReports| reports.for_reader(reader).render(render);
+    Ok(reply::ok(context.gather(command.four_letter(), render).await??))
 }
 
 fn set_trace_mask(context: &Context, text: Option<&str>) -> reply::Result {

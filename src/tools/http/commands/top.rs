@@ -6,18 +6,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use hyper::StatusCode;
 use hyper::header::AUTHORIZATION;
 use serde_json::json;
 use zoo_core::shard::TRAFFIC_SPAN_MAX;
+use zoo_core::wire::path::abridged;
 use zoo_runtime::admin::command::Command;
-use zoo_runtime::admin::health::State;
 use zoo_runtime::admin::wire;
-use zoo_runtime::monitor::{Inspection, top};
+use zoo_runtime::monitor::{Inspection, Sight, top};
 
 use super::access;
 use super::reply::{self, Refusal};
 use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request, parameter};
+use crate::http::exchange::{Peer, Request, json_text, parameter};
 use crate::http::{console, tree_access};
 
 const SECONDS_DEFAULT: u64 = 10;
@@ -38,19 +39,16 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
     let (inspector, has_tree) = (context.inspector()?, !has("tree", "false"));
     let (traffic, health) = (inspector.traffic(Duration::from_secs(seconds)).await?, inspector.health_with_names());
     let rules = context.options.clients.clone();
-    let render = move |Inspection { version, is_serving, .. }| {
+    let render = move |Inspection { version, has_current_acls, .. }| {
         let mut all = top::load(&traffic, health.id);
         all.limits = health.limits;
         if has_tree {
             (all.subtrees, all.nearly_full) = (top::subtrees(&version), top::nearly_full(&version, rules.buffer_bytes));
         }
         others.into_iter().for_each(|other| all.merge(other));
-        // Otherwise this server's copy of the ACLs may be outdated.
-        let is_current = is_serving && health.state != State::LeaseOverdue;
-        all.restrict(
-            |path| if is_current { top::visible(&version, &identities, &rules.auth, path) } else { "/*".into() },
-        );
+        let sight = Sight { view: has_current_acls.then_some(&version), identities: &identities, options: &rules.auth };
+        all.restrict(|path| sight.shown(&abridged(path)).into_owned());
         wire::merged(json!({ "command": Command::Top.name(), "error": null, "missing": missing }), &all).to_string()
     };
-    Ok(reply::ok(context.inspect(Command::Top.four_letter(), render).await?))
+    Ok(json_text(StatusCode::OK, &context.inspect(Command::Top.four_letter(), render).await?))
 }

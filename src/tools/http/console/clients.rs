@@ -8,13 +8,15 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 use zoo_core::ids::SessionId;
+use zoo_core::pipeline::auth;
 use zoo_core::shard::ClientName;
 use zoo_core::tree::View;
 use zoo_core::watch::WatchCounts;
+use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::status::ConnectionStatus;
 use zoo_runtime::monitor::listings::TooLarge;
-use zoo_runtime::monitor::{ListQuery, ListResult};
+use zoo_runtime::monitor::{Inspection, ListQuery, ListResult, Sight};
 use zoo_runtime::os::clock;
 use zoo_runtime::server::inspector::Unavailable;
 
@@ -25,7 +27,7 @@ use crate::http::console_state::report::parse_hex;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
 use crate::http::failure::Failure;
-use crate::http::tree_access::authorize_reader;
+use crate::http::tree_access::{authorize_paths, authorize_reader};
 
 /// How long the shards may take for a list query.
 const LIST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -63,8 +65,8 @@ pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) 
     };
     let rank =
         move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|connection| connection.peer));
-    list(context, ListQuery::Connections, move |mut result, tree| {
-        let mut rows = rows(&mut result, tree, has_logins)?;
+    list(context, ListQuery::Connections, move |mut result, inspection| {
+        let mut rows = rows(&mut result, &inspection.version, has_logins)?;
         rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
         let mut page = paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json);
         page["hasLogins"] = has_logins.into();
@@ -75,21 +77,53 @@ pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) 
 
 /// Handles `GET session?id=&list=&filter=&offset=`. By default, it lists the ephemeral znodes of one session. With
 /// `list=watches`, it lists the session's watches instead.
-pub(super) async fn session(context: &Context, request: &Request) -> Reply {
-    let (id, paging) = (session_id(request)?, Paging::of(request));
+pub(super) async fn session(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    let (reader, id, paging) = (Reader::of(context, peer, request)?, session_id(request)?, Paging::of(request));
     if parameter(request, "list").as_deref() == Some("watches") {
-        return list(context, ListQuery::WatchesOf(id), move |result, _| {
-            let paths = result.paths.iter().filter(|(path, _)| path.contains(&paging.filter));
-            Ok(watch_page(&paging, paths.map(|(path, counts)| (&**path, *counts)).collect(), result.is_partial))
-        })
-        .await;
+        return list_watches(context, ListQuery::WatchesOf(id), reader, paging).await;
     }
     let page = context.inspect(TREE_ONLY, move |mut inspection| {
-        let paths = inspection.version.ephemerals(id).filter(|path| path.contains(&paging.filter));
-        let paths = inspection.reservation.collect(paths)?;
-        Ok(ok(&paging.page(paths, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }))))
+        let sight = reader.sight(inspection.has_current_acls, &inspection.version);
+        let paths = inspection.version.ephemerals(id).map(|path| Name::of(&sight, path));
+        let paths = inspection.reservation.collect(paths.filter(|name| name.visible.contains(&paging.filter)))?;
+        Ok(ok(&paging.page(paths, Ord::cmp, |name| json!({ "path": name.text() }))))
     });
     page.await?
+}
+
+/// The user who asks for paths.
+struct Reader {
+    identities: Vec<Id<'static>>,
+    options: auth::Options,
+}
+
+impl Reader {
+    fn of(context: &Context, peer: &Peer, request: &Request) -> Result<Self, Failure> {
+        let identities = authorize_paths(context, peer, request.headers(), Vec::new())?;
+        Ok(Self { identities, options: context.options.clients.auth.clone() })
+    }
+
+    fn sight<'a>(&'a self, has_current_acls: bool, tree: &'a View) -> Sight<'a> {
+        Sight { view: has_current_acls.then_some(tree), identities: &self.identities, options: &self.options }
+    }
+}
+
+/// A path without its hidden part. Filtering or sorting by the whole path would give that part away.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Name<'a> {
+    visible: &'a str,
+    has_hidden: bool,
+}
+
+impl<'a> Name<'a> {
+    fn of(sight: &Sight<'_>, path: &'a str) -> Self {
+        let visible = sight.visible_part(path);
+        Self { visible, has_hidden: visible.len() < path.len() }
+    }
+
+    fn text(&self) -> String {
+        shortened(self.visible) + if self.has_hidden { "*" } else { "" }
+    }
 }
 
 fn session_id(request: &Request) -> Result<SessionId, Failure> {
@@ -127,22 +161,32 @@ pub(super) async fn owner(context: &Context, request: &Request) -> Reply {
 }
 
 /// `GET watches?filter=&offset=`: the watched paths, those with the most watches first.
-pub(super) async fn watches(context: &Context, request: &Request) -> Reply {
-    let paging = Paging::of(request);
-    list(context, ListQuery::Watches(paging.filter.clone()), move |result, _| {
-        let mut paths = BTreeMap::<&str, WatchCounts>::new();
-        result.paths.iter().for_each(|(path, counts)| paths.entry(path).or_default().merge(counts));
+pub(super) async fn watches(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    let (reader, paging) = (Reader::of(context, peer, request)?, Paging::of(request));
+    list_watches(context, ListQuery::Watches(paging.filter.clone()), reader, paging).await
+}
+
+async fn list_watches(context: &Context, wanted: ListQuery, reader: Reader, paging: Paging) -> Reply {
+    list(context, wanted, move |result, inspection| {
+        let sight = reader.sight(inspection.has_current_acls, &inspection.version);
+        let mut paths = BTreeMap::<Name<'_>, WatchCounts>::new();
+        for (path, counts) in &result.paths {
+            let name = Name::of(&sight, path);
+            if name.visible.contains(&paging.filter) {
+                paths.entry(name).or_default().merge(counts);
+            }
+        }
         Ok(watch_page(&paging, paths, result.is_partial))
     })
     .await
 }
 
-fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: bool) -> Value {
-    type Watched<'a> = (&'a str, WatchCounts);
-    let order = |one: &Watched<'_>, other: &Watched<'_>| other.1.total().cmp(&one.1.total()).then(one.0.cmp(other.0));
+fn watch_page(paging: &Paging, paths: BTreeMap<Name<'_>, WatchCounts>, is_partial: bool) -> Value {
+    type Watched<'a> = (Name<'a>, WatchCounts);
+    let order = |one: &Watched<'_>, other: &Watched<'_>| other.1.total().cmp(&one.1.total()).then(one.0.cmp(&other.0));
     let row = |(path, counts): &Watched<'_>| {
         let WatchCounts { data, child, persistent, recursive } = counts;
-        json!({ "path": shortened(path), "data": data, "child": child, "persistent": persistent, "recursive": recursive })
+        json!({ "path": path.text(), "data": data, "child": child, "persistent": persistent, "recursive": recursive })
     };
     let mut page = paging.page(paths.into_iter().collect(), order, row);
     page["isPartial"] = is_partial.into();
@@ -152,9 +196,9 @@ fn watch_page(paging: &Paging, paths: BTreeMap<&str, WatchCounts>, is_partial: b
 async fn list(
     context: &Context,
     wanted: ListQuery,
-    render: impl FnOnce(ListResult, &View) -> Result<Value, TooLarge> + Send + 'static,
+    render: impl FnOnce(ListResult, &Inspection) -> Result<Value, TooLarge> + Send + 'static,
 ) -> Reply {
-    Ok(query(context, wanted, |result, tree| render(result, tree).map(|value| ok(&value))).await?)
+    Ok(query(context, wanted, |result, inspection| render(result, inspection).map(|value| ok(&value))).await?)
 }
 
 /// Collects a listing from the shards, then renders the result on a worker thread. Only one list query runs at a time,
@@ -162,7 +206,7 @@ async fn list(
 async fn query<T: Send + 'static>(
     context: &Context,
     query: ListQuery,
-    render: impl FnOnce(ListResult, &View) -> Result<T, TooLarge> + Send + 'static,
+    render: impl FnOnce(ListResult, &Inspection) -> Result<T, TooLarge> + Send + 'static,
 ) -> Result<T, Unavailable> {
     let guard = context.console.list_queries.clone().lock_owned().await;
     let inspector = context.inspector()?;
@@ -174,7 +218,7 @@ async fn query<T: Send + 'static>(
         let run = async {
             let result = inspector.list(&query).await?;
             let reports = inspector.gather(TREE_ONLY).await?;
-            let worker = tokio::task::spawn_blocking(move || render(result, &reports.finish().version));
+            let worker = tokio::task::spawn_blocking(move || render(result, &reports.finish()));
             Ok(worker.await.map_err(|_| Unavailable::Failed)??)
         };
         drop(reply.send(timeout(LIST_QUERY_TIMEOUT, run).await.unwrap_or(Err(Unavailable::Unresponsive))));

@@ -1,7 +1,7 @@
 //! The web console: one self-contained page at `/`, and its JSON API below `/console/api/`.
 //!
-//! The status views need no login, because the admin commands show the same information. The tree browser is different:
-//! it shows znodes, and ACLs protect those. So the console treats the user like a ZooKeeper client that connects from
+//! The status views need no login, because the admin commands show the same information. But ACLs protect znodes and
+//! their names. So the console treats the user like a ZooKeeper client that connects from
 //! the user's IP address.
 //!
 //! | file | purpose |
@@ -37,7 +37,6 @@ use hyper::{Method, StatusCode};
 use super::context::Context;
 use super::exchange::{Peer, Request, Response, method_not_allowed};
 use super::failure::Failure;
-use super::tree_access::authorize_paths;
 
 pub(super) use self::others::others;
 pub(super) use self::sampler::keep_sampling;
@@ -65,13 +64,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("members") => overview::targets(context).await,
         Some("sessions") => clients::sessions(context, peer, &request).await,
         Some("owner") => clients::owner(context, &request).await,
-        Some("session" | "watches")
-            if let Err(failure) = authorize_paths(context, peer, request.headers(), Vec::new()) =>
-        {
-            Err(failure)
-        }
-        Some("session") => clients::session(context, &request).await,
-        Some("watches") => clients::watches(context, &request).await,
+        Some("session") => clients::session(context, peer, &request).await,
+        Some("watches") => clients::watches(context, peer, &request).await,
         Some("identity") => identity::identity(context, peer, &request),
         Some("znode") => tree::znode(context, peer, &request).await,
         Some("children") => tree::children(context, peer, &request).await,

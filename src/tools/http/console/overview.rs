@@ -22,7 +22,7 @@ use crate::http::console_state::peers::{OwnPorts, Target};
 use crate::http::console_state::probe::admin_tls;
 use crate::http::console_state::report::{Learner, Presence, Report};
 use crate::http::context::Context;
-use crate::http::exchange::{JSON, Peer, Request, parameter, whole};
+use crate::http::exchange::{Peer, Request, json_text, parameter};
 use crate::http::failure::Failure;
 use crate::http::tree_access::health_for;
 
@@ -67,7 +67,7 @@ pub(super) async fn overview(context: &Context, peer: &Peer, request: &Request) 
         "limits": limits,
         "events": history.events(),
     });
-    Ok(whole(StatusCode::OK, JSON, format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
+    Ok(json_text(StatusCode::OK, &format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
 }
 
 pub(super) fn verdict(members: &[MemberState], membership: Option<&Membership>) -> Value {

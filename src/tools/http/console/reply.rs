@@ -3,14 +3,14 @@
 use hyper::StatusCode;
 use serde_json::Value;
 
-use crate::http::exchange::{JSON, Request, Response, read_body, whole};
+use crate::http::exchange::{Request, Response, json_text, read_body};
 use crate::http::failure::Failure;
 
 pub(super) type Reply = Result<Response, Failure>;
 
 /// A successful response.
 pub(super) fn ok(value: &Value) -> Response {
-    whole(StatusCode::OK, JSON, value.to_string())
+    json_text(StatusCode::OK, &value.to_string())
 }
 
 /// Reads a URL-encoded form of at most `bytes_max` bytes from the request body. The API uses forms because parsed JSON

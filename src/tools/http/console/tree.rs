@@ -18,7 +18,7 @@ use zoo_core::tree::quota::{StatsTrack, limits_path, stats_path};
 use zoo_core::tree::{View, Znode};
 use zoo_core::wire::acl::{Acl, Id, Perms};
 use zoo_core::wire::error_code::ErrorCode;
-use zoo_runtime::admin::health::State;
+use zoo_runtime::monitor::Sight;
 use zoo_runtime::monitor::listings::Reservation;
 use zoo_runtime::os::clock;
 
@@ -60,11 +60,8 @@ async fn read(
     render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
 ) -> Reply {
     let (identities, options) = (tree_access::authorize(context, peer, request)?, context.options.clients.auth.clone());
-    let has_lease = context.inspector()?.health().state != State::LeaseOverdue;
     let reply = context.inspect(TREE_ONLY, move |mut inspection| {
-        // If this server is not serving or its lease is overdue, its copy of the ACLs may be outdated. Refuse the
-        // read.
-        if !inspection.is_serving || !has_lease {
+        if !inspection.has_current_acls {
             return Err(Failure::not_serving());
         }
         let reader = Reader { view: &inspection.version, identities: &identities, options: &options };
@@ -156,7 +153,9 @@ pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) ->
 pub(super) async fn quotas(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let paging = Paging::of(request);
     read(context, peer, request, move |reader, reservation| {
-        let paths = reader.view.quotas().filter(|path| path.contains(&paging.filter));
+        let sight = Sight { view: Some(reader.view), identities: reader.identities, options: reader.options };
+        let paths =
+            reader.view.quotas().filter(|path| path.contains(&paging.filter) && sight.visible_part(path) == *path);
         let quotas = reservation.collect(paths.filter_map(|path| Quota::read(reader, path)))?;
         let order =
             |one: &Quota<'_>, other: &Quota<'_>| other.fill().total_cmp(&one.fill()).then(one.path.cmp(other.path));
