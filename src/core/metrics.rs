@@ -75,7 +75,7 @@ counters! {
     TlsHandshakesExceeded = "tls_handshake_exceeded";
     /// Failed TLS handshakes.
     UnsuccessfulHandshakes = "unsuccessful_handshake";
-    /// The number of failures that caused the server to shut down.
+    /// Apache counts the failures that end its process. This server counts the seconds with a full disk or memory.
     UnrecoverableErrors = "unrecoverable_error_count";
     /// The number of responses that were dropped because their connection was already closed or closing.
     StaleReplies = "stale_replies";

@@ -25,7 +25,7 @@ pub struct Options {
     pub metrics: Option<SocketAddr>,
     /// The same with HTTPS.
     pub secure_metrics: Option<(SocketAddr, Acceptor)>,
-    /// Whether `/metrics` has the `process_*` families (`metricsProvider.exportJvmInfo`).
+    /// Whether `/metrics` has the `process_*` and `jvm_memory_*` families (`metricsProvider.exportJvmInfo`).
     pub exports_process: bool,
     /// The server's own credentials, for the metrics of their expiry.
     pub credentials: Arc<Credentials>,

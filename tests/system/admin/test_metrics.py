@@ -138,7 +138,7 @@ def oracle(release, tmp_path_factory):
 
 def apache_names(metrics):
     """Without the counters of Apache 3.10, which test_operations.py checks."""
-    return {name for name in metrics.types if not name.startswith(("zoo_", "process_", "op_count_", "ttl_node_"))}
+    return {name for name in metrics.types if not name.startswith(("zoo_", "process_", "jvm_memory_", "op_count_", "ttl_node_"))}
 
 
 def differences(shapes, metrics):
@@ -240,7 +240,7 @@ def test_protocol(start_metrics):
     assert abs(text.value("process_open_fds") - len(os.listdir(f"/proc/{server.pid}/fd"))) <= 8
     assert os.path.getmtime(server.config_file) - 1 <= text.value("process_start_time_seconds") <= time.time()
     server = start_metrics({"metricsProvider.exportJvmInfo": "false"})
-    assert set(scrape(server).types) == set(whole.types) - set(PROCESS)
+    assert set(scrape(server).types) == {name for name in whole.types if not name.startswith(("process_", "jvm_memory_"))}
 
 
 def test_quantiles(start_metrics):

@@ -16,7 +16,7 @@ groups:
       - record: zoo:server:level
         expr: >-
           zoo_health_level
-          or 2 + (up == 0 and on (job, instance) last_over_time(zoo:server:level[1d]))
+          or 2 + (up{zoo_state=""} == 0 and on (job, instance) last_over_time(zoo:server:level[1d]))
 
       # Every ensemble, with its number of voters, or 0 for a standalone server. One that has had no target for three
       # hours counts as removed or renamed, and its alerts end.
@@ -102,8 +102,9 @@ groups:
             None of these alerts can fire. Add the servers' admin ports or metrics ports to the scrape configuration.
 
       - alert: ZooServerDown
-        # The second part limits the rule to targets that have been a zoo-server.
-        expr: up == 0 and on (job, instance) zoo:server:level
+        # The second part limits the rule to targets that have been a zoo-server. The series with `zoo_state` is for rules
+        # that were written for Apache ZooKeeper.
+        expr: up{zoo_state=""} == 0 and on (job, instance) zoo:server:level
         for: 2m
         labels:
           severity: critical
@@ -237,8 +238,8 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} is nearly full."
           description: >-
-            A server with a full disk rejects writes. Lower autopurge.snapRetainCount, or enlarge the disk.
-            Do not delete log files by hand.
+            A server with a full disk rejects writes. Enlarge the volume, or remove other programs' files from it.
+            If autopurge.purgeInterval is 0, remove that key. Do not delete log files by hand.
 
       - alert: ZooDiskStalls
         expr: zoo:server:warning{warning="disk_slow"} == 1

@@ -3,10 +3,11 @@
 use zoo_core::latency::Distribution;
 use zoo_core::replica::message::ServingState;
 
-use super::family::{Family, Kind, Series, Summary, Value};
+use super::family::{Family, Kind, Series, Summary, Value, gauge};
 use super::own;
 use super::window::Checkpoint;
 use crate::admin::catalog::{self, MS, Metric};
+use crate::admin::health::{Health, MemoryQuota, State, Warning};
 use crate::admin::status::Status;
 
 const BASIC_QUANTILES: &[f64] = &[0.5];
@@ -25,6 +26,29 @@ pub(super) fn families(status: &Status, role: Option<ServingState>, start: &Chec
         metrics.push(Metric::gauge("synced_observers", 0));
     }
     metrics.into_iter().map(|metric| family(metric, start)).collect()
+}
+
+/// An extra series of `up` with the value 0, while Apache's process would be down. The scrape itself succeeds, because the
+/// operator needs the other metrics most then. Its label keeps it apart from the series that Prometheus adds.
+pub(super) fn up(health: &Health) -> Option<Family> {
+    let family = gauge("up", "Always 0. It exists while the server refuses writes for lack of disk space or memory.");
+    health.state.is_fatal_for_apache().then(|| family.by("zoo_state", [(health.state.name(), false)]))
+}
+
+/// The tree and its quota as the JVM's heap, under the names of Apache 3.9 and of later Prometheus clients.
+pub(super) fn heap(health: &Health) -> impl Iterator<Item = Family> {
+    let is_full = health.state == State::MemoryFull || health.warnings.contains(&Warning::MemoryLow);
+    health.memory_quota.into_iter().flat_map(move |MemoryQuota { used, total }| {
+        // The process can run out of memory before the tree reaches its quota.
+        let max = if is_full { total.min(used) } else { total };
+        [
+            (["jvm_memory_bytes_used", "jvm_memory_used_bytes"], "The size of the tree.", used),
+            (["jvm_memory_bytes_committed", "jvm_memory_committed_bytes"], "The size of the tree.", used),
+            (["jvm_memory_bytes_max", "jvm_memory_max_bytes"], "The size at which the tree stops growing.", max),
+        ]
+        .into_iter()
+        .flat_map(|(names, help, bytes)| names.map(|name| gauge(name, help).by("area", [("heap", bytes)])))
+    })
 }
 
 fn family(Metric { name, kind, values }: Metric<'_>, start: &Checkpoint) -> Family {

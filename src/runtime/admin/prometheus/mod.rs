@@ -36,6 +36,8 @@ pub fn families(status: &Status, data: &ScrapeData, window: &Window, now: Instan
     let mut families = apache::families(status, data.role(), window.start(now));
     families.extend(own::families(status, data));
     families.extend(status.health.iter().flat_map(health::families));
+    families.extend(status.health.iter().filter_map(apache::up));
+    families.extend(status.health.iter().filter(|_| data.process.is_some()).flat_map(apache::heap));
     families.sort_unstable_by_key(|family| family.name);
     families
 }
