@@ -19,10 +19,14 @@ pub struct Sight<'a> {
 }
 
 impl Sight<'_> {
-    /// Whether the reader may see the names below `path`. A missing znode may have been a closed one.
+    /// Whether the reader may see the names below `path`.
     pub fn may_list(&self, path: &str) -> bool {
-        let acl = self.view.and_then(|view| Some(view.acl(view.znode(path)?.acl_id())));
-        acl.is_some_and(|acl| acl::check(acl, Perms::READ, self.identities, self.options).is_ok())
+        let Some(view) = self.view else { return false };
+        match view.znode(path) {
+            Some(znode) => acl::check(view.acl(znode.acl_id()), Perms::READ, self.identities, self.options).is_ok(),
+            // It may have had any ACL.
+            None => self.options.skip_acl || self.identities.iter().any(|id| id.scheme == "super"),
+        }
     }
 
     /// The start of `path`, up to the first hidden name.

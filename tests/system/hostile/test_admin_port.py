@@ -210,6 +210,7 @@ def test_http_listings_that_nobody_reads(arena):
     with ThreadPoolExecutor(50) as pool:  # concurrent sessions share their disk syncs
         clients = list(pool.map(Client, [arena.server] * 2000))
     fill(clients[0], "/ephemerals", 10_000, EPHEMERAL)
+    fill(clients[0], "/watched", 100, name="{}")  # a listing has no names below a missing znode
     for number, client in enumerate(clients[:100]):
         client.ask(Op.SET_WATCHES, set_watches_body(0, exist=[f"/watched/{number}/{path}" for path in range(1000)]))
     names = ("connections", "stats", "dump", "watches", "watches_by_path", "watch_summary")

@@ -123,6 +123,7 @@ def test_four_letters_that_nobody_reads(arena):
 def test_cve_2017_5637_watch_lists_that_nobody_reads(arena):
     """With 50,000 watches, 20 unread responses each to `wchp` and `wchc` delay no one."""
     client = arena.client()
+    client.create("/watched")  # a listing has no names below a missing znode
     for start in range(0, 50_000, 1000):
         client.ask_all(Op.ADD_WATCH, [string(f"/watched/{n:030}") + i32(0) for n in range(start, start + 1000)], window=1000)
     assert int(arena.server.mntr()["zk_watch_count"]) >= 50_000, "the watches were not set"

@@ -139,7 +139,7 @@ def test_a_stranger_finds_no_hidden_name_and_no_secret(server):
     for name, flags, acls in [("lock", EPHEMERAL, PRIVATE), ("open", 0, OPEN), ("open/lock", EPHEMERAL, OPEN), ("gone", 0, OPEN)]:
         assert owner.create(f"/private/{HIDDEN}-{name}", flags=flags, acls=acls).err == OK
     assert owner.delete(f"/private/{HIDDEN}-gone") == owner.create("/public", flags=EPHEMERAL).err == OK
-    for path in (f"/private/{HIDDEN}-lock", f"/private/{HIDDEN}-missing", "/public"):
+    for path in (f"/private/{HIDDEN}-lock", f"/private/{HIDDEN}-missing", f"/deleted/{HIDDEN}", "/public"):
         watch(owner, path)
     assert owner.ask(Op.ADD_WATCH, path_version(f"/private/{HIDDEN}-open", RECURSIVE)).err == OK
     clients = [owner, *send_secrets(server)]
@@ -156,6 +156,7 @@ def test_a_stranger_finds_no_hidden_name_and_no_secret(server):
     for name in ("dump", "watches", "watches_by_path"):
         assert HIDDEN in command(server, name, headers={"Authorization": f"digest {OWNER}"}).body.decode()
         assert command(server, name, headers={"Authorization": "Basic Zm9yOnByb3h5"}).status == 200
+    assert f"/deleted/{HIDDEN}" in command(server, "watches", headers={"Authorization": f"digest {SUPER}"}).body.decode()
     token = login(server, "digest", *OWNER.split(":"))
     assert HIDDEN in str(api(server, "watches", {"filter": HIDDEN}, headers=token))
 

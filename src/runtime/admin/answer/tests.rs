@@ -59,6 +59,7 @@ fn monitor() -> MonitorStatus {
     MonitorStatus {
         metrics,
         keyed: Keyed::default(),
+        hides_namespaces: false,
         operations,
         stages,
         before_reset: None,
