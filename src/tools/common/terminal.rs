@@ -4,24 +4,12 @@
 
 use std::borrow::Cow;
 
-/// Control characters, further line ends, and the characters that reverse the direction of the text.
-fn is_unsafe(letter: char) -> bool {
-    letter.is_control() && letter != '\t' || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-}
+use zoo_core::text::is_unsafe;
+pub(crate) use zoo_core::text::{lines, one_line};
 
 /// Whether a terminal shows the text as it is, on one line.
 pub(crate) fn is_plain(text: &str) -> bool {
     !text.contains(is_unsafe)
-}
-
-/// Escapes a text that must stay on its line.
-pub(crate) fn one_line(text: &str) -> Cow<'_, str> {
-    escaped(text, is_unsafe)
-}
-
-/// Escapes a text whose line breaks are ours.
-pub(crate) fn lines(text: &str) -> Cow<'_, str> {
-    escaped(text, |letter| letter != '\n' && is_unsafe(letter))
 }
 
 /// Shows a znode's data. Plain text keeps its lines. Other data takes one line, with `\xff` for a byte that is not UTF-8.
@@ -30,21 +18,6 @@ pub(crate) fn data(bytes: &[u8]) -> Cow<'_, str> {
         Ok(text) if text.lines().all(is_plain) => text.into(),
         _ => bytes.utf8_chunks().map(|it| format!("{}{}", one_line(it.valid()), it.invalid().escape_ascii())).collect(),
     }
-}
-
-fn escaped(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
-    if !text.contains(&needs_escape) {
-        return text.into();
-    }
-    let mut shown = String::new();
-    for letter in text.chars() {
-        if needs_escape(letter) {
-            shown += &format!("\\u{:04x}", u32::from(letter));
-        } else {
-            shown.push(letter);
-        }
-    }
-    shown.into()
 }
 
 #[cfg(test)]
