@@ -5,7 +5,7 @@
 //! which can spread a hundred sessions very unevenly.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
@@ -20,6 +20,7 @@ use crate::os::executor::inbox::{Receiver, Sender};
 use crate::os::executor::{sleep, spawn_local, timeout};
 use crate::os::net::listener::Listener;
 use crate::os::net::resolver::Resolver;
+use crate::os::net::stack;
 
 use super::peers::Signal;
 use super::shard::{PortKind, SharedState, ToShardInbox};
@@ -233,12 +234,10 @@ impl PortManager {
         Err(last)
     }
 
-    /// The addresses to try to bind, in order. For a wildcard, IPv6 comes first because an IPv6 listener also accepts
-    /// IPv4 connections.
+    /// The addresses to try to bind, in order.
     async fn addresses(&self, host_port: &HostPort) -> io::Result<Vec<SocketAddr>> {
         if host_port.is_wildcard() {
-            let all = [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)];
-            return Ok(all.map(|address| SocketAddr::new(address, host_port.port)).to_vec());
+            return Ok(stack::wildcards(host_port.port));
         }
         self.resolver.resolve(&host_port.host, host_port.port).await
     }

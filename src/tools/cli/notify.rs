@@ -164,7 +164,7 @@ impl Reporter {
 }
 
 /// The line that `systemctl status` shows, as in `leader: ready; the disk is full`.
-fn status(health: &Health) -> String {
+pub(super) fn status(health: &Health) -> String {
     let role = health.role.map(|role| format!("{}: ", role.name())).unwrap_or_default();
     health.warnings.iter().fold(role + health.reason(), |line, warning| line + "; " + health.reason_for(*warning))
 }

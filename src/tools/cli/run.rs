@@ -1,5 +1,7 @@
 //! `zoo-server run`: server startup and shutdown.
 
+mod state_dump;
+
 use std::backtrace::Backtrace;
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
@@ -8,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use zoo_core::replica;
 use zoo_core::storage::archive;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{self, DataDir, Finished, archived};
 use zoo_runtime::os::executor;
@@ -246,7 +249,7 @@ fn check_store(store: &Location) -> Result<String, Failure> {
     Ok(format!("{store} can be read, and {content}; writing was not tried"))
 }
 
-/// The first signal starts a clean shutdown. A second signal ends the process immediately, unless it is SIGHUP, which a
+/// The first request to stop starts a clean shutdown. A second one ends the process immediately, unless it is SIGHUP, which a
 /// closing terminal can send twice.
 ///
 /// During an import or recovery, the first signal ends the process at once. Both operations are crash-safe. The
@@ -262,7 +265,9 @@ fn handle_signals(
         std::process::exit(code.into())
     };
     let mut is_stopping = false;
-    signal::subscribe(move |signal| {
+    let watched = supervisor.clone();
+    let dump = move || state_dump::log(&watched.get().map_or_else(|| Health::new(State::Starting), |it| it.health()));
+    let stop = move |signal: Signal| {
         if !std::mem::replace(&mut is_stopping, true) {
             tracing::info!(target: "server", signal = signal.name(), "shutting down");
             notifier.stopping();
@@ -270,7 +275,8 @@ fn handle_signals(
         } else if signal != Signal::HangUp {
             exit(EXIT_FAILED);
         }
-    })
+    };
+    signal::subscribe_like_java(stop, dump)
 }
 
 /// Logs Apache's line for each client port. Many users of Testcontainers wait for this text, and some expect the line to

@@ -11,7 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::timeline;
 use zoo_core::tree::Version;
+use zoo_runtime::admin::health::{self, Health};
 use zoo_runtime::datadir::DataDir;
+use zoo_runtime::server::inspector::Inspector;
 use zoo_runtime::server::node::Server;
 
 use crate::http::Restorer;
@@ -30,6 +32,8 @@ pub(super) struct Supervisor {
 struct State {
     /// The function that stops the most recently started server. It is replaced when a restore starts a new server.
     stop: Option<Box<dyn Fn() + Send>>,
+    /// `None` while a restore replaces the server.
+    inspector: Option<Inspector>,
     is_shutting_down: bool,
     /// The channel on which the admin command `restore` waits for the result of the restore. The command sets this
     /// field after it has prepared the snapshot file. The field is cleared once the server has stopped.
@@ -58,9 +62,16 @@ impl Supervisor {
     pub(super) fn supervise(&self, server: &Server) {
         let mut state = self.state();
         state.stop = Some(Box::new(server.stopper()));
+        state.inspector = Some(server.inspector());
         if state.is_shutting_down {
             state.stop_server();
         }
+    }
+
+    pub(super) fn health(&self) -> Health {
+        let state = self.state();
+        let idle = if state.is_shutting_down { health::State::Stopping } else { health::State::Starting };
+        state.inspector.as_ref().map_or_else(|| Health::new(idle), Inspector::health)
     }
 
     /// Starts a clean shutdown.
@@ -74,6 +85,7 @@ impl Supervisor {
     /// result. Returns `None` if the process is shutting down.
     pub(super) fn take_restore(&self) -> Option<Sender<RestoreResult>> {
         let mut state = self.state();
+        state.inspector = None;
         state.restore.take().filter(|_| !state.is_shutting_down)
     }
 }

@@ -61,8 +61,10 @@ class Writer:
 
 @pytest.mark.parametrize("sign", [signal.SIGTERM, signal.SIGINT], ids=["sigterm", "sigint"])
 @pytest.mark.system
-def test_signal_under_load(start_server, sign):
+def test_signal_under_load(cleanup, start_server, sign):
     """A signal under load, during snapshots and with a client that does not read: exit code 0, nothing lost."""
+    # In a background job, the server would inherit an ignored SIGINT.
+    cleanup.callback(signal.signal, signal.SIGINT, signal.signal(signal.SIGINT, signal.default_int_handler))
     chance = random.Random(SEED)
     # Some shutdowns happen during a snapshot.
     server = start_server({"snapCount": 500, "preAllocSize": 16 << 10, "tickTime": 500, "maxSessionTimeout": SESSION_MS})

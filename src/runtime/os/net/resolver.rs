@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::ffi::CStr;
 use std::future::poll_fn;
 use std::io;
-use std::net::{IpAddr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6, ToSocketAddrs};
 use std::os::unix::net::UnixDatagram;
 use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
@@ -22,6 +22,7 @@ use std::time::Duration;
 use rustix::net::netdevice::name_to_index;
 use zoo_core::time::Instant;
 
+use super::stack;
 use crate::os::clock;
 use crate::os::executor::inbox::{self, Receiver, Sender};
 use crate::os::executor::{spawn_local, timeout};
@@ -77,14 +78,14 @@ impl Resolver {
         resolver
     }
 
-    /// Returns at least one address for `host`, IPv4 before IPv6 as in Java. A literal address resolves to itself. The
+    /// Returns at least one address for `host`, in the order of the [`stack`]. A literal address resolves to itself. The
     /// zone of a link-local address (`fe80::1%eth0`) is kept, because connecting needs it.
     ///
     /// # Errors
     /// If getaddrinfo fails or too many lookups are running, and `host` has never resolved.
     pub async fn resolve(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
-            return Ok(vec![SocketAddr::new(address, port)]);
+            return stack::select(host, vec![SocketAddr::new(address, port)]);
         }
         let Some(known) = last_good(host, port) else { return self.ask(host, port).await };
         Ok(timeout(LOOKUP_TIMEOUT, self.ask(host, port)).await.and_then(Result::ok).unwrap_or(known))
@@ -187,15 +188,18 @@ pub fn lookup_blocking(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     if let Some((ip, zone)) = host.split_once('%')
         && let Ok(ip) = ip.parse()
     {
-        return Ok(vec![with_zone(ip, zone, port)?]);
+        return stack::select(host, vec![with_zone(ip, zone, port)?]);
     }
-    let mut addresses: Vec<_> = (host, port).to_socket_addrs()?.collect();
-    addresses.sort_by_key(SocketAddr::is_ipv6);
-    addresses.dedup();
-    if addresses.is_empty() {
-        return Err(io::Error::new(io::ErrorKind::NotFound, format!("\"{host}\" has no address")));
+    let Some(hosts) = stack::hosts().filter(|_| host.parse::<IpAddr>().is_err()) else {
+        return stack::select(host, (host, port).to_socket_addrs()?.collect());
+    };
+    let listed = hosts()?.into_iter().filter(|(_, name)| name.eq_ignore_ascii_case(host));
+    let mut addresses: Vec<_> = listed.map(|(address, _)| SocketAddr::new(address, port)).collect();
+    // Java knows this name without an entry.
+    if addresses.is_empty() && host.eq_ignore_ascii_case("localhost") {
+        addresses.push((Ipv4Addr::LOCALHOST, port).into());
     }
-    Ok(addresses)
+    stack::select(host, addresses)
 }
 
 /// The PTR name of `address`. The owner of an address chooses that name, so it counts only if it resolves back to the
@@ -207,6 +211,9 @@ pub fn confirmed_name(address: IpAddr) -> Option<String> {
 }
 
 fn reverse_blocking(address: IpAddr) -> Option<String> {
+    if let Some(hosts) = stack::hosts() {
+        return hosts().ok()?.into_iter().find_map(|(listed, name)| (listed == address).then_some(name));
+    }
     let address = socket2::SockAddr::from(SocketAddr::new(address, 0));
     let mut name = [0_u8; libc::NI_MAXHOST as usize];
     let (buffer, no_service) = (name.as_mut_ptr().cast(), std::ptr::null_mut());

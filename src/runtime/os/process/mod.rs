@@ -8,7 +8,7 @@
 //! | `seccomp` | finds the optional system calls that would kill the process |
 //! | [`child`], [`process_group`] | child processes that end with their owner |
 //! | [`script`], [`script_user`] | runs an operator's script; chooses its user |
-//! | [`signal`], [`terminal`] | termination signals; single keys |
+//! | [`signal`], [`terminal`] | signals; single keys |
 //! | [`variables`] | the environment |
 
 pub mod allocator;
@@ -97,6 +97,17 @@ pub fn open_files() -> Option<u64> {
     // entries.
     let counted = fs::metadata("/proc/self/fd").ok().map(|folder| folder.len()).filter(|files| *files > 0);
     counted.or_else(|| Some(fs::read_dir("/proc/self/fd").ok()?.count() as u64))
+}
+
+/// The name of each thread, with its state and the kernel function in which it waits, as in `main (S futex_wait)`.
+pub fn threads() -> Vec<String> {
+    let describe = |task: fs::DirEntry| {
+        let read = |name| fs::read_to_string(task.path().join(name)).ok();
+        let (stat, wait) = (read("stat")?, read("wchan").filter(|wait| wait != "0").unwrap_or_default());
+        let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
+        Some(format!("{name} ({})", format!("{} {wait}", rest.get(..1)?).trim_end()))
+    };
+    fs::read_dir("/proc/self/task").into_iter().flatten().flatten().filter_map(describe).collect()
 }
 
 /// Returns the free space and the total size of the file system that contains `folder`, in bytes. The free space counts

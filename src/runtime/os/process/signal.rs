@@ -1,11 +1,11 @@
-//! Delivers SIGTERM, SIGINT and SIGHUP to a callback on a plain thread.
+//! Delivers signals to a callback on a plain thread.
 
 use std::io;
 use std::mem;
 use std::ptr;
 use std::thread;
 
-use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGUSR2, SIGXFSZ};
 use signal_hook::iterator::{Handle, Signals};
 
 /// A received signal.
@@ -20,6 +20,12 @@ pub enum Signal {
 }
 
 impl Signal {
+    const ALL: [Self; 3] = [Self::Terminate, Self::Interrupt, Self::HangUp];
+
+    fn of(number: i32) -> Option<Self> {
+        Self::ALL.into_iter().find(|signal| signal.number() == number)
+    }
+
     /// The name that operators know.
     pub const fn name(self) -> &'static str {
         match self {
@@ -54,21 +60,38 @@ impl Drop for Subscription {
 /// A repeated signal calls `react` again. The caller can thus shut down cleanly on the first signal, and exit at once
 /// on the second. If SIGHUP was ignored at startup, as under `nohup`, it stays ignored.
 pub fn subscribe(mut react: impl FnMut(Signal) + Send + 'static) -> io::Result<Subscription> {
-    let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    if !is_ignored(SIGHUP)? {
-        signals.add_signal(SIGHUP)?;
+    let numbers = [SIGTERM, SIGINT].into_iter().chain((!is_ignored(SIGHUP)?).then_some(SIGHUP));
+    deliver(numbers, move |number| react(Signal::of(number).expect("only these signals are delivered")))
+}
+
+/// Handles signals as a Java process does, because operators and their scripts expect that of a server.
+///
+/// - The signals of [`subscribe`] call `stop`, unless they were ignored at startup. A shell ignores SIGINT for its
+///   background jobs, so that Ctrl-C in a start script spares them.
+/// - SIGQUIT calls `dump`.
+/// - SIGUSR2 has no effect. Neither has SIGXFSZ, so a write beyond `ulimit -f` fails with an error.
+pub fn subscribe_like_java(
+    mut stop: impl FnMut(Signal) + Send + 'static,
+    dump: impl Fn() + Send + 'static,
+) -> io::Result<Subscription> {
+    let mut numbers = vec![SIGQUIT, SIGUSR2, SIGXFSZ];
+    for number in Signal::ALL.map(Signal::number) {
+        numbers.extend((!is_ignored(number)?).then_some(number));
     }
+    deliver(numbers, move |number| match Signal::of(number) {
+        Some(signal) => stop(signal),
+        None if number == SIGQUIT => dump(),
+        None => {}
+    })
+}
+
+fn deliver(
+    numbers: impl IntoIterator<Item = i32>,
+    react: impl FnMut(i32) + Send + 'static,
+) -> io::Result<Subscription> {
+    let mut signals = Signals::new(numbers)?;
     let handle = signals.handle();
-    thread::Builder::new().name("signals".to_owned()).spawn(move || {
-        for signal in signals.forever() {
-            match signal {
-                SIGTERM => react(Signal::Terminate),
-                SIGINT => react(Signal::Interrupt),
-                SIGHUP => react(Signal::HangUp),
-                other => panic!("unexpected signal {other}"),
-            }
-        }
-    })?;
+    thread::Builder::new().name("signals".to_owned()).spawn(move || signals.forever().for_each(react))?;
     Ok(Subscription(handle))
 }
 

@@ -7,7 +7,7 @@
 
 use std::fmt;
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use zoo_core::quorum::{HostPort, Member, PeerAddress};
@@ -19,6 +19,7 @@ use crate::os::executor::{sleep, timeout};
 use crate::os::net::listener::Listener;
 use crate::os::net::resolver::{self, Resolver};
 use crate::os::net::socket::Stream;
+use crate::os::net::stack;
 
 /// The timeout of a first attempt to connect. It is short, because an outdated address often does not answer at all.
 pub(super) const FIRST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -77,7 +78,7 @@ pub(super) async fn connect(
         }
         match Stream::connect(address, left).await {
             Ok(stream) => return Ok(stream),
-            Err(error) => last = error,
+            Err(error) => last = failed_at(address, &error),
         }
     }
     Err(last)
@@ -115,7 +116,7 @@ impl Bind {
     pub(super) async fn resolve(&self, resolver: &Resolver) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Host(host) => resolver.resolve(&host.host, host.port).await,
-            Self::All(port) => Ok(all(*port)),
+            Self::All(port) => Ok(stack::wildcards(*port)),
         }
     }
 
@@ -147,7 +148,7 @@ impl Bind {
             }
             sleep(RETRY).await;
         };
-        tracing::debug!(target: "ensemble", address = %listener.local_addr(), "the {port} port is open");
+        tracing::info!(target: "ensemble", address = %listener.local_addr(), "the {port} port is open");
         loop {
             match listener.accept().await {
                 Ok(connection) => accepted(Stream::adopt(connection)).await,
@@ -163,16 +164,14 @@ impl Bind {
     pub(super) fn resolve_blocking(&self) -> io::Result<Vec<SocketAddr>> {
         match self {
             Self::Host(host) => resolver::lookup_and_remember(&host.host, host.port),
-            Self::All(port) => Ok(all(*port)),
+            Self::All(port) => Ok(stack::wildcards(*port)),
         }
     }
 }
 
-/// The wildcard addresses. IPv6 comes first because it also accepts IPv4.
-fn all(port: u16) -> Vec<SocketAddr> {
-    [IpAddr::V6(Ipv6Addr::UNSPECIFIED), IpAddr::V4(Ipv4Addr::UNSPECIFIED)]
-        .map(|address| SocketAddr::new(address, port))
-        .to_vec()
+/// Adds the address that was dialed, because a name may resolve differently on each machine.
+pub(super) fn failed_at(address: SocketAddr, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{address}: {error}"))
 }
 
 /// The addresses on which this server listens for quorum connections. `own` is its entry in the configuration.

@@ -38,6 +38,7 @@ mod view;
 mod votes;
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -252,6 +253,20 @@ pub(super) fn open_election_port(options: &PeerOptions) -> Result<Vec<HeldPort>,
     address::election_binds(options, options.own.as_ref()).iter().map(|bind| open(bind, options)).collect()
 }
 
+/// Debian and others map the machine's own name to a loopback address.
+fn log_bound(bind: &address::Bind, address: SocketAddr) {
+    if address.ip().is_loopback() && matches!(bind, address::Bind::Host(host) if host.ip().is_none()) {
+        tracing::info!(
+            target: "ensemble",
+            configured = %bind, %address,
+            "bound the election port to a loopback address, which other machines cannot reach. If they must, correct \
+             the name in /etc/hosts, or set quorumListenOnAllIPs=true"
+        );
+    } else {
+        tracing::info!(target: "ensemble", configured = %bind, %address, "bound the election port");
+    }
+}
+
 fn open(bind: &address::Bind, options: &PeerOptions) -> Result<HeldPort, BindError> {
     let mut tries = 0;
     loop {
@@ -260,7 +275,10 @@ fn open(bind: &address::Bind, options: &PeerOptions) -> Result<HeldPort, BindErr
             Ok(addresses) => {
                 for address in addresses {
                     match HeldPort::bind(address, votes::BACKLOG) {
-                        Ok(port) => return Ok(port),
+                        Ok(port) => {
+                            log_bound(bind, address);
+                            return Ok(port);
+                        }
                         Err(error) => last = error,
                     }
                 }

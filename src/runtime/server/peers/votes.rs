@@ -117,7 +117,8 @@ struct Peer {
     redial_pause: Duration,
     /// When that pause ends.
     redial_at: Instant,
-    is_unreachable_logged: bool,
+    /// The kinds of failed dials that were logged in this outage.
+    logged_failures: Vec<io::ErrorKind>,
     /// A sequence number, assigned when the peer is added. When too many peers from outside the configuration connect,
     /// the one with the lowest number (the oldest) is evicted.
     sequence: u64,
@@ -362,8 +363,8 @@ impl VoteTransport {
         }
     }
 
-    /// Reports a failed dial to the replica if `to` is a member. Logs the first failure of an outage at info level, and
-    /// later failures at debug level.
+    /// Reports a failed dial to the replica if `to` is a member. Logs the first failure of each kind in an outage at info
+    /// level, and the others at debug level.
     fn report_unreachable(&self, to: ServerId, error: &io::Error) {
         if self.is_member(to) {
             self.events.push(Event::PeerLost(to));
@@ -372,9 +373,10 @@ impl VoteTransport {
         let Some(peer) = peers.get_mut(&to) else { return };
         // No proxy hides this peer's end. So a prompt redial will also show its next one.
         peer.redial_pause = Duration::ZERO;
-        if std::mem::replace(&mut peer.is_unreachable_logged, true) {
+        if peer.logged_failures.contains(&error.kind()) {
             tracing::debug!(target: "ensemble", server = to.0, %error, "election port of peer is still unreachable");
         } else {
+            peer.logged_failures.push(error.kind());
             tracing::info!(
                 target: "ensemble",
                 server = to.0, %error, "election port of peer is unreachable, will retry as needed"
@@ -399,9 +401,9 @@ impl VoteTransport {
         for ((seen, limit), address) in passes.flat_map(|pass| addresses.iter().map(move |address| (pass, address))) {
             let seen = seen.or_else(|| last_address.filter(|_| resolver::last_good(&address.host, 0).is_none()));
             match address::connect(&self.resolver, address, seen, limit).await {
-                Ok(stream) => match self.send_handshake(to, address, stream).await {
-                    Ok(result) => return Ok(result),
-                    Err(error) => last = error,
+                Ok(stream) => match (stream.peer(), self.send_handshake(to, address, stream).await) {
+                    (_, Ok(result)) => return Ok(result),
+                    (peer, Err(error)) => last = address::failed_at(peer, &error),
                 },
                 Err(error) => last = error,
             }
@@ -523,7 +525,7 @@ impl VoteTransport {
         {
             let mut peers = self.peers.borrow_mut();
             let peer = peers.entry(id).or_default();
-            peer.is_unreachable_logged = false;
+            peer.logged_failures.clear();
             peer.last_address = address::seen_at(connection.stream.peer());
             if let Some(older) = peer.connection.replace(connection.clone()) {
                 older.stream.shutdown();
