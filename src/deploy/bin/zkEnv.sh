@@ -11,11 +11,12 @@ fail() {
 
 # Prints the value of a key in zoo.cfg. The last line wins, as in the server.
 config_value() {
-    sed -n -E "s/[[:space:]]+\$//; s/^[[:space:]]*$1[[:space:]]*[=:[:space:]][[:space:]]*//p" "$ZOOCFG" | tail -n 1
+    LC_ALL=C sed -n -E "1s/^\xef\xbb\xbf//; s/[[:space:]]+\$//; s/^[[:space:]]*$1[[:space:]]*[=:[:space:]][[:space:]]*//p" "$ZOOCFG" | tail -n 1
 }
 
 require_config() {
     [[ -f $ZOOCFG && -r $ZOOCFG ]] || fail "cannot read $ZOOCFG; name its directory with --config DIR or ZOOCFGDIR"
+    ! IFS= read -r -d '' _ <"$ZOOCFG" || fail "$ZOOCFG has NUL bytes, as in UTF-16, which this script cannot read; save it as UTF-8"
 }
 
 # In a release's archive, the server is next to the scripts.
@@ -33,19 +34,38 @@ elif [[ -z $ZOOCFGDIR && -r /etc/default/zoo-server ]]; then
 fi
 ZOOCFGDIR=${ZOOCFGDIR:-/etc/zoo-server}
 
+# Bash goes on after a command that fails. The server judges this record, and does not start if flags may be lost.
+zoo_record() {
+    if [[ $3 == @(.|source)\ * ]]; then
+        # A function that ends with this command fails with it.
+        [[ $3 != "${zoo_loaded-}" || ${#FUNCNAME[@]} -ge ${zoo_depth-0} ]] || return 0
+        zoo_loaded=$3 zoo_depth=${#FUNCNAME[@]}
+        [[ $3 != *[2\&]\>* ]] && ! "$BASH" -O extglob -n -- "$2" 2>/dev/null || return 0
+    fi
+    ZOO_FAILURES+=$1$'\x1f'${BASH_SOURCE[1]-}$'\x1f'$4$'\x1f'$3$'\x1e'
+}
+ZOO_FAILURES=
+set -E
+trap 'zoo_record "$?" "$_" "$BASH_COMMAND" "$LINENO"' ERR
+# Bash's own messages quote the scripts, which may contain passwords.
+exec 63>&2
+trap 'echo "${0##*/}: $ZOOCFGDIR/$script ends the shell; find the line with bash -x" >&63' EXIT
 # shellcheck source=/dev/null
 for script in zookeeper-env.sh java.env; do
     [[ -e $ZOOCFGDIR/$script ]] || continue
     # A server that started without these flags might lack its protection.
-    [[ -r $ZOOCFGDIR/$script || $1 != *start* ]] || fail "cannot read $ZOOCFGDIR/$script; let the server's user read it"
-    . "$ZOOCFGDIR/$script"
+    if [[ $1 == *start* ]] && ! "$BASH" -O extglob -n -- "$ZOOCFGDIR/$script" 2>/dev/null; then
+        trap - EXIT
+        fail "cannot read $ZOOCFGDIR/$script, or it has a syntax error. It must be readable UTF-8 with Unix line ends; check it with bash -n"
+    fi
+    . "$ZOOCFGDIR/$script" 2>/dev/null
 done
+exec 63>&-
+trap - ERR EXIT
 # The server would otherwise run both files again.
-export ZOO_SOURCED_DIR=$ZOOCFGDIR
-# Java itself reads the variables with JAVA in their names, in this order. So does the server, but not the shell.
-export SERVER_JVMFLAGS JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS KAFKA_OPTS EXTRA_ARGS
-export CLIENT_JVMFLAGS="$JAVA_TOOL_OPTIONS $JDK_JAVA_OPTIONS $CLIENT_JVMFLAGS"
-export JVMFLAGS="$JVMFLAGS $_JAVA_OPTIONS" JMXPORT ZK_SERVER_HEAP
+export ZOO_SOURCED_DIR=$ZOOCFGDIR ZOO_FAILURES
+export JVMFLAGS SERVER_JVMFLAGS JAVA_TOOL_OPTIONS JDK_JAVA_OPTIONS _JAVA_OPTIONS JAVA_OPTS JMXPORT ZK_SERVER_HEAP EXTRA_ARGS
+export KAFKA_OPTS KAFKA_HEAP_OPTS KAFKA_JVM_PERFORMANCE_OPTS KAFKA_GC_LOG_OPTS KAFKA_JMX_OPTS KAFKA_LOG4J_OPTS CLIENT_JVMFLAGS
 
 ZOOCFG=${ZOOCFG:-zoo.cfg}
 [[ $ZOOCFG == /* ]] || ZOOCFG=$ZOOCFGDIR/$ZOOCFG

@@ -161,8 +161,9 @@ impl ConnectArgs {
         &self,
         connector: impl FnOnce(&mut ClientSettings) -> Result<Option<Connector>, ConfigError>,
     ) -> Result<Credentials, String> {
-        // zkCli.sh passes these variables to Java.
-        let flags = ["CLIENT_JVMFLAGS", "JVMFLAGS"].map(|name| variables::lossy(name).unwrap_or_default()).join(" ");
+        // zkCli's Java gets these variables, in this order.
+        let names = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "CLIENT_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
+        let flags = names.map(|name| (name, variables::lossy(name).unwrap_or_default()));
         let mut settings = self.builder().settings(&flags).map_err(|error| error.to_string())?;
         let (tls, auth) = (connector(&mut settings).map_err(|error| error.to_string())?, self.auth()?);
         let password = auth.as_ref().filter(|(scheme, _)| scheme == "sasl").and_then(|(_, both)| both.split_once(':'));

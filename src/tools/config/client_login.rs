@@ -5,10 +5,13 @@ use std::path::PathBuf;
 use zoo_runtime::client::sasl::Sasl;
 use zoo_runtime::tls::Connector;
 
-use super::error::{ConfigError, Location};
+use super::error::{ConfigError, ErrorKind, Location};
 use super::key::{Key, key};
+use super::keys::{self, Effect};
+use super::notices::NoticeKind;
 use super::sasl::{self, JAAS_FILE};
 use super::settings::Settings;
+use super::spelling;
 use super::tls::CLIENT;
 use super::tls::client::{self, ClientSource};
 
@@ -22,7 +25,20 @@ pub(crate) struct ClientSettings(Settings);
 
 impl ClientSettings {
     pub(super) fn read(source: ClientSource<'_>) -> Result<Self, ConfigError> {
-        client::read(source).map(Self)
+        let settings = client::read(source)?;
+        for (name, setting) in settings.iter() {
+            if keys::effect(name) != Effect::None(NoticeKind::Unknown) || name == client::PRIVATE_KEY.name {
+                continue;
+            }
+            // Flags may be meant for other programs. The error quotes no key, because it may be a stray password.
+            let meant = spelling::nearest(name);
+            if matches!(setting.place, Location::Line { .. }) || meant.as_deref() == Some(client::SECURE.name) {
+                let advice = meant.map_or_else(|| "remove it".to_owned(), |meant| format!("did you mean {meant}?"));
+                let error = ConfigError::new(ErrorKind::Syntax, "a key is no property of ZooKeeper's client", advice);
+                return Err(error.at(Some(setting.place.clone())));
+            }
+        }
+        Ok(Self(settings))
     }
 
     /// `None` unless `client.secure` is true.

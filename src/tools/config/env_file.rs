@@ -3,7 +3,10 @@
 //!
 //! No message quotes a script or its output, because both may contain passwords.
 
+mod slips;
+
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -14,50 +17,82 @@ use zoo_runtime::os::process::script_user::ScriptUser;
 
 use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
+pub(super) use slips::Mention;
 
 /// The scripts that set environment variables, in the order in which `zkEnv.sh` reads them.
 const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
 /// The environment variables that hold JVM flags. A later one overrides an earlier one. Java itself reads those with
-/// `JAVA` in their names, Kafka's scripts pass the next two, and `zkServer.sh` passes the others.
-pub(super) const VARIABLES: [&str; 7] = [
+/// `JAVA` in their names, `zkServer.sh` passes those with `JVMFLAGS`, and Kafka's scripts pass the others.
+pub(super) const VARIABLES: [&str; 12] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
     "EXTRA_ARGS",
+    "KAFKA_HEAP_OPTS",
+    "KAFKA_JVM_PERFORMANCE_OPTS",
+    "KAFKA_GC_LOG_OPTS",
+    "KAFKA_JMX_OPTS",
+    "KAFKA_LOG4J_OPTS",
     "KAFKA_OPTS",
     "SERVER_JVMFLAGS",
     "JVMFLAGS",
     "_JAVA_OPTIONS",
 ];
 
+/// The variable that only Debian's service passes to Java.
+pub(super) const DEBIAN_VARIABLE: &str = "JAVA_OPTS";
+
+/// Debian's script next to zoo.cfg. With zoo.cfg in [`DEBIAN_FOLDER`], the service then loads [`DEBIAN_DEFAULTS`].
+const DEBIAN_NAME: &str = "environment";
+const DEBIAN_FOLDER: &str = "/etc/zookeeper/conf";
+const DEBIAN_DEFAULTS: &str = "/etc/default/zookeeper";
+
 /// The variable with which `zkServer.sh` turns on JMX.
 pub(super) const JMX_PORT: &str = "JMXPORT";
 
-/// The variables from which Apache's and Kafka's scripts take `-Xmx`.
-pub(super) const HEAP: [&str; 2] = ["ZK_SERVER_HEAP", "KAFKA_HEAP_OPTS"];
+/// The variable from which `zkEnv.sh` takes `-Xmx`.
+pub(super) const HEAP: &str = "ZK_SERVER_HEAP";
+
+/// The variable with which `zkServer.sh` sets `datadir.autocreate=false`.
+pub(super) const NO_AUTOCREATE: &str = "ZOO_DATADIR_AUTOCREATE_DISABLE";
+
+/// The variable with the flags that are only for clients.
+pub(super) const CLIENT_VARIABLE: &str = "CLIENT_JVMFLAGS";
+
+/// The variable in which our `zkEnv.sh` names the folder whose scripts it has already run. They must not run twice.
+const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
+
+/// The variable that [`RECORDER`] fills.
+const FAILURES: &str = "ZOO_FAILURES";
 
 /// Enough for a slow DNS lookup, and less than systemd waits for a start.
 const TIME_MAX: Duration = Duration::from_secs(20);
 
+/// Records the status, the place and the text of each command that fails, because bash would just go on. `source` also
+/// fails if only the last command of its file does. So it counts only if the file is unusable, and the script does not
+/// hide the error. `zkEnv.sh` has the same lines.
+const RECORDER: &str = r#"
+zoo_record() {
+    if [[ $3 == @(.|source)\ * ]]; then
+        # A function that ends with this command fails with it.
+        [[ $3 != "${zoo_loaded-}" || ${#FUNCNAME[@]} -ge ${zoo_depth-0} ]] || return 0
+        zoo_loaded=$3 zoo_depth=${#FUNCNAME[@]}
+        [[ $3 != *[2\&]\>* ]] && ! "$BASH" -O extglob -n -- "$2" 2>/dev/null || return 0
+    fi
+    ZOO_FAILURES+=$1$'\x1f'${BASH_SOURCE[1]-}$'\x1f'$4$'\x1f'$3$'\x1e'
+}
+ZOO_FAILURES=
+set -E
+trap 'zoo_record "$?" "$_" "$BASH_COMMAND" "$LINENO"' ERR
+"#;
+
 /// Loads the scripts in its arguments, and reports on a descriptor that scripts are unlikely to use. Each field ends with
-/// NUL. The report has `script` before each script, and then either `invalid` and a place, or `values` and the values.
-///
-/// Bash goes on after a file that it cannot read or parse, which would drop that file's flags. The trap finds such a file
-/// also if a script loads it, unless the script handles or hides the error. `source` also fails if only the last command
-/// of its file does, so the trap looks for a complaint about the file.
+/// NUL. The report has `script` before each script, and then either `invalid`, or `values` and the values.
 const PROGRAM: &str = r#"
 exec 63>&1 >/dev/null
-zoo_check() { "$BASH" -O extglob -n -- "$1" || { builtin printf 'invalid\0%s\0' "$2" >&63; exit; }; }
-zoo_failed() {
-    if [[ $2 == @(.|source)\ * && $2 != *[2\&]\>* && -f /dev/stderr && $(</dev/stderr) == *"$1: "* ]]; then
-        zoo_check "$1" "${BASH_SOURCE[1]-}:$3"
-    fi
-}
-set -E
-trap 'zoo_failed "$_" "$BASH_COMMAND" "$LINENO"' ERR
 for zoo_script; do
     builtin printf 'script\0' >&63
-    zoo_check "$zoo_script" ""
+    "$BASH" -O extglob -n -- "$zoo_script" || { builtin printf 'invalid\0' >&63; exit; }
     set -- start
     . "$zoo_script"
 done
@@ -66,25 +101,69 @@ builtin printf >&63 '%s\0' values"#;
 /// Variables of the environment by name.
 pub type Variables = BTreeMap<String, String>;
 
-/// The values of [`VARIABLES`], [`JMX_PORT`] and [`HEAP`] after the scripts in `folder`. Without a script, no shell runs.
-pub(super) fn run(folder: &Path, environment: &Variables, notices: &mut Vec<Notice>) -> Result<Variables, ConfigError> {
-    let scripts = find(folder)?;
-    let Some(last) = scripts.last() else { return Ok(environment.clone()) };
-    let user = ScriptUser::of(&scripts).map_err(|error| {
-        refusal(last, format!("is not safe to run: {error}"), "give the scripts and their folders to root and one user")
+/// What some scripts have left.
+pub(super) struct Outcome {
+    pub(super) variables: Variables,
+    pub(super) mentions: Vec<Mention>,
+}
+
+/// Runs the scripts of [`NAMES`] in `folder`. Without a script, no shell runs. Also checks those that `zkEnv.sh` has run.
+pub(super) fn apache(
+    folder: &Path,
+    environment: &Variables,
+    notices: &mut Vec<Notice>,
+) -> Result<Outcome, ConfigError> {
+    let sourced = environment.get(SOURCED_FOLDER).filter(|sourced| !sourced.is_empty()).map(Path::new);
+    let scripts_in = |folder: Option<&Path>| find(folder.into_iter().flat_map(|it| NAMES.map(|name| it.join(name))));
+    let (done, pending) = (scripts_in(sourced)?, scripts_in(Some(folder).filter(|it| Some(*it) != sourced))?);
+    let mentions = mentions(&[done, pending.clone()].concat())?;
+    slips::judge(environment.get(FAILURES).map_or("", String::as_str), "", notices)?;
+    Ok(Outcome { variables: run(&pending, environment, notices)?, mentions })
+}
+
+/// Runs Debian's scripts, if `folder` has one, and returns its place. They get no flags, so they cannot replace any.
+pub(super) fn debian(
+    folder: &Path,
+    environment: &Variables,
+    notices: &mut Vec<Notice>,
+) -> Result<Option<(Location, Outcome)>, ConfigError> {
+    let is_debians =
+        fs::canonicalize(DEBIAN_FOLDER).is_ok_and(|it| fs::canonicalize(folder.join(".")).ok() == Some(it));
+    let scripts = find([folder.join(DEBIAN_NAME)].into_iter().chain(is_debians.then(|| DEBIAN_DEFAULTS.into())))?;
+    let Some(first) = scripts.first() else { return Ok(None) };
+    let mut environment = environment.clone();
+    environment.retain(|name, _| reported().all(|variable| variable != name));
+    let (mentions, variables) = (mentions(&scripts)?, run(&scripts, &environment, notices)?);
+    Ok(Some((Location::File(first.clone()), Outcome { variables, mentions })))
+}
+
+fn mentions(scripts: &[PathBuf]) -> Result<Vec<Mention>, ConfigError> {
+    let all: Result<Vec<_>, _> = scripts.iter().map(|script| slips::read(script)).collect();
+    Ok(all?.into_iter().flatten().collect())
+}
+
+/// The values of the [`reported`] variables after the scripts.
+fn run(scripts: &[PathBuf], environment: &Variables, notices: &mut Vec<Notice>) -> Result<Variables, ConfigError> {
+    let Some(last) = scripts.last().cloned().map(Location::File) else { return Ok(environment.clone()) };
+    let user = ScriptUser::of(scripts).map_err(|error| {
+        refusal(
+            last.clone(),
+            format!("is not safe to run: {error}"),
+            "give the scripts and their folders to root and one user",
+        )
     })?;
     let as_user = user.as_ref().map(|user| format!(" as user {}", user.id)).unwrap_or_default();
     let printed =
-        script::run(bash(&scripts, environment, user.is_some()), user.as_ref(), TIME_MAX).map_err(|error| {
+        script::run(bash(scripts, environment, user.is_some()), user.as_ref(), TIME_MAX).map_err(|error| {
             let advice = match error.kind() {
                 io::ErrorKind::NotFound => "install bash, or move the flags to zoo.cfg and remove the script",
                 io::ErrorKind::PermissionDenied if user.is_some() => "run this command as the server's user",
                 _ => "try the scripts in this folder with `bash -x`",
             };
-            refusal(last, format!("cannot be run with bash{as_user}: {error}"), advice)
+            refusal(last.clone(), format!("cannot be run with bash{as_user}: {error}"), advice)
         })?;
     let mut notice = |text| {
-        let place = Some(Location::File(last.clone()));
+        let place = Some(last.clone());
         notices.push(Notice { kind: NoticeKind::Different, key: String::new(), place, text });
     };
     if user.is_some() {
@@ -95,18 +174,24 @@ pub(super) fn run(folder: &Path, environment: &Variables, notices: &mut Vec<Noti
             "a script in this folder has printed errors, so flags may be missing; run it with bash to see them".into(),
         );
     }
-    read_report(&String::from_utf8_lossy(&printed.output), &scripts, &as_user)
+    let variables = read_report(&String::from_utf8_lossy(&printed.output), scripts, &as_user)?;
+    slips::judge(&variables[FAILURES], &as_user, notices)?;
+    Ok(variables)
 }
 
 /// The absolute paths of the scripts that exist.
-fn find(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
+fn find(candidates: impl IntoIterator<Item = PathBuf>) -> Result<Vec<PathBuf>, ConfigError> {
     let mut scripts = Vec::new();
-    for script in NAMES.map(|name| folder.join(name)) {
+    for script in candidates.into_iter().filter(|script| !script.is_dir()) {
         match fs::metadata(&script).and_then(|_| path::absolute(&script)) {
             Ok(script) => scripts.push(script),
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
-                return Err(refusal(&script, format!("cannot be read: {error}"), "let the server's user read it"));
+                return Err(refusal(
+                    Location::File(script),
+                    format!("cannot be read: {error}"),
+                    "let the server's user read it",
+                ));
             }
         }
     }
@@ -114,13 +199,13 @@ fn find(folder: &Path) -> Result<Vec<PathBuf>, ConfigError> {
 }
 
 fn reported() -> impl Iterator<Item = &'static str> {
-    VARIABLES.into_iter().chain([JMX_PORT]).chain(HEAP)
+    VARIABLES.into_iter().chain([DEBIAN_VARIABLE, CLIENT_VARIABLE, JMX_PORT, HEAP, NO_AUTOCREATE, FAILURES])
 }
 
 fn bash(scripts: &[PathBuf], environment: &Variables, is_other_user: bool) -> Command {
     let values: String = reported().flat_map(|name| [" \"${", name, "-}\""]).collect();
     let mut command = Command::new("bash");
-    command.args(["--norc", "-c", &format!("{PROGRAM}{values}"), "bash"]).args(scripts).env_clear();
+    command.args(["--norc", "-c", &format!("{RECORDER}{PROGRAM}{values}"), "bash"]).args(scripts).env_clear();
     // Root's other variables may hold credentials, such as those for the archive.
     let is_passed = |name: &str| !is_other_user || name == "PATH" || reported().any(|variable| variable == name);
     command.envs(environment.iter().filter(|(name, _)| is_passed(name)));
@@ -136,23 +221,31 @@ fn read_report(report: &str, scripts: &[PathBuf], as_user: &str) -> Result<Varia
         ["values", values @ .., ""] if begun == scripts.len() && values.len() == reported().count() => {
             return Ok(reported().zip(values).map(|(name, value)| (name.to_owned(), (*value).to_owned())).collect());
         }
-        ["invalid", "", ..] => (
+        ["invalid", ..] => (
             format!("cannot be read{as_user}, or has a syntax error"),
             "let the server's user read it, and check it with `bash -n`",
-        ),
-        ["invalid", place, ..] => (
-            format!("{} loads a file that cannot be read{as_user}, or has a syntax error", place.escape_debug()),
-            "correct that file, or add `|| true` to the line if the file is optional",
         ),
         _ => (
             "ends the shell, for example with `exit` or `set -e`".to_owned(),
             "find the line with `bash -x`, and use `return` to leave a script",
         ),
     };
-    Err(refusal(&scripts[begun.saturating_sub(1)], problem, advice))
+    Err(refusal(Location::File(scripts[begun.saturating_sub(1)].clone()), problem, advice))
 }
 
-fn refusal(script: &Path, problem: String, advice: &str) -> ConfigError {
-    let error = ConfigError::new(ErrorKind::Unreadable, problem + ". Its flags may protect the data", advice);
-    error.at(Some(Location::File(script.to_owned())))
+fn refusal(place: Location, problem: impl Display, advice: &str) -> ConfigError {
+    ConfigError::new(ErrorKind::Unreadable, format!("{problem}. Its flags may protect the data"), advice)
+        .at(Some(place))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_start_script_records_failures_in_the_same_way() {
+        let script = include_str!("../../deploy/bin/zkEnv.sh");
+        assert!(script.contains(RECORDER));
+        assert!(VARIABLES.iter().all(|name| script.contains(name)));
+    }
 }

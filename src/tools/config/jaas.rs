@@ -104,6 +104,11 @@ enum Token {
     Symbol(char),
 }
 
+/// Any other symbol is probably a part of a password without quotes.
+fn shown(symbol: char) -> String {
+    if "{};=".contains(symbol) { format!("\"{symbol}\"") } else { "a symbol that needs quotes".to_owned() }
+}
+
 /// A tokenizer that behaves like Java's `StreamTokenizer`.
 struct Words<'a> {
     rest: &'a str,
@@ -123,14 +128,14 @@ impl Words<'_> {
         match token {
             Token::Word(word) if word.contains(char::REPLACEMENT_CHARACTER) => Err(self.error(NOT_UTF_8)),
             Token::Word(word) => Ok(word),
-            Token::Symbol(symbol) => Err(self.error(format!("expected {wanted}, found \"{symbol}\""))),
+            Token::Symbol(symbol) => Err(self.error(format!("expected {wanted}, found {}", shown(symbol)))),
         }
     }
 
     fn expect(&mut self, symbol: char) -> Result<(), JaasError> {
         match self.some(&format!("\"{symbol}\""))? {
             Token::Symbol(found) if found == symbol => Ok(()),
-            Token::Symbol(found) => Err(self.error(format!("expected \"{symbol}\", found \"{found}\""))),
+            Token::Symbol(found) => Err(self.error(format!("expected \"{symbol}\", found {}", shown(found)))),
             Token::Word(_) => Err(self.error(format!("expected \"{symbol}\", found a word"))),
         }
     }

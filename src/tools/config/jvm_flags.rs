@@ -3,25 +3,27 @@
 //!
 //! The flag `-Dzookeeper.KEY=VALUE` has the same effect as `KEY=VALUE` in zoo.cfg. This does not apply to keys such as
 //! `dataDir`, which Apache's server reads only from zoo.cfg. A few properties without the `zookeeper.` prefix are
-//! recognized too. All other flags are ignored.
+//! recognized too. All other flags are named in a notice, or stop the start if they may protect the server.
 //!
 //! The [`VARIABLES`] are read from the environment and from the scripts next to zoo.cfg ([`env_file`]).
 
 use std::path::Path;
 
-use super::env_file::{self, HEAP, JMX_PORT, VARIABLES, Variables};
+use super::env_file::{
+    self, CLIENT_VARIABLE, DEBIAN_VARIABLE, HEAP, JMX_PORT, Mention, NO_AUTOCREATE, Outcome, VARIABLES, Variables,
+};
 use super::error::{ConfigError, ErrorKind, Location};
-use super::key::Flag;
+use super::flag_words::{damage, words};
+use super::key::{Flag, Key, Protection};
 use super::notices::{Notice, NoticeKind};
-use super::settings::Settings;
-use super::{keys, protections};
+use super::settings::{Setting, Settings};
+use super::{jvm_security, keys, protections, spelling};
 
-/// The environment variable in which our `zkServer.sh` names the folder whose scripts it has already run. They
-/// must not run twice.
-const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
+/// JVM flags that limit the heap.
+const HEAP_LIMITS: &[&str] = &["-Xmx", "-XX:MaxHeapSize", "-XX:MaxRAM"];
 
-/// The flag with which Java checks all certificates for revocation.
-const CHECK_REVOCATION: &str = "-Dcom.sun.net.ssl.checkRevocation=true";
+/// The beginnings of the JVM's options that a notice may quote. Another word may be a part of a password.
+const OPTIONS: &[&str] = &["-X", "-agent", "-verbose", "-server", "-client", "--add-"];
 
 /// Prefixes of the properties that configure Apache's loggers. This server ignores those that it does not declare.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
@@ -35,28 +37,47 @@ const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JM
 
 /// The JVM flags from the environment and the scripts next to zoo.cfg.
 pub(super) struct Flags {
-    /// Each flag, with the variable that holds it.
-    all: Vec<(&'static str, String)>,
+    all: Vec<Word>,
+    /// The flags that the operator has written, but that may not have reached `all`.
+    mentions: Vec<Mention>,
     /// The warning for a server without `zoo.memory`, if the operator has limited Java's heap.
     pub(super) heap_limit: Option<Notice>,
 }
 
+/// One word of a variable.
+struct Word {
+    text: String,
+    place: Location,
+    /// Its position in the variable, from 1. Messages use it, because the text may be a password.
+    number: usize,
+}
+
 impl Flags {
-    /// Computes the flags that `zkServer.sh` would pass to Java. Variables come from `environment`, but assignments in
+    /// Computes the flags that Apache's scripts would pass to Java. Variables come from `environment`, but assignments in
     /// the scripts next to zoo.cfg override them.
     pub(super) fn read(
         environment: &Variables,
         folder: Option<&Path>,
         notices: &mut Vec<Notice>,
     ) -> Result<Self, ConfigError> {
-        let sourced = environment.get(SOURCED_FOLDER).map(Path::new);
-        let variables = match folder.filter(|folder| Some(*folder) != sourced) {
-            Some(folder) => env_file::run(folder, environment, notices)?,
-            None => environment.clone(),
-        };
-        let all = split(&variables);
-        let flags = Self { heap_limit: heap_limit(&all, &variables), all };
+        let mut flags = Self { all: Vec::new(), mentions: Vec::new(), heap_limit: None };
+        let mut outcome = Outcome { variables: environment.clone(), mentions: Vec::new() };
+        if let Some(folder) = folder {
+            if let Some((place, debian)) = env_file::debian(folder, environment, notices)? {
+                flags.all.extend(split(&debian.variables, DEBIAN_VARIABLE, &place));
+                flags.add(debian, |_| place.clone());
+            }
+            outcome = env_file::apache(folder, environment, notices)?;
+        }
+        let variables = outcome.variables.clone();
+        flags.add(outcome, Location::Environment);
+        // Other programs use this variable too.
+        let foreign = split(&variables, DEBIAN_VARIABLE, &Location::Environment(DEBIAN_VARIABLE));
+        let meant = foreign.into_iter().filter(|word| word.text.starts_with("-Dzookeeper."));
+        flags.mentions.extend(meant.map(|word| Mention { flag: word.text, place: word.place, is_optional: false }));
+        flags.heap_limit = heap_limit(&flags.all, &variables);
         notices.extend(flags.monitoring(&variables));
+        notices.extend(flags.all.iter().filter_map(ignored));
         notices.extend(flags.misplaced().map(|(key, _, place)| Notice {
             kind: NoticeKind::Different,
             key: key.to_owned(),
@@ -64,6 +85,16 @@ impl Flags {
             text: "ignored as a flag, as in Apache's server; set it in zoo.cfg".to_owned(),
         }));
         Ok(flags)
+    }
+
+    fn add(&mut self, Outcome { variables, mentions }: Outcome, place: impl Fn(&'static str) -> Location) {
+        if variables.get(NO_AUTOCREATE).is_some_and(|value| !value.is_empty()) {
+            let text = "-Dzookeeper.datadir.autocreate=false".to_owned();
+            self.all.push(Word { text, place: place(NO_AUTOCREATE), number: 1 });
+        }
+        self.all.extend(VARIABLES.into_iter().flat_map(|name| split(&variables, name, &place(name))));
+        let for_clients = split(&variables, CLIENT_VARIABLE, &place(CLIENT_VARIABLE));
+        self.mentions.extend(mentions.into_iter().filter(|it| for_clients.iter().all(|word| word.text != it.flag)));
     }
 
     /// The keys and values in order, each with the location where it was set.
@@ -77,22 +108,38 @@ impl Flags {
     }
 
     fn properties(&self) -> impl Iterator<Item = (&str, &str, Location)> {
-        self.all.iter().filter_map(|(variable, flag)| {
-            property(flag).map(|(key, value)| (key, value, Location::Environment(variable)))
-        })
+        self.all.iter().filter_map(|word| property(&word.text).map(|(key, value)| (key, value, word.place.clone())))
     }
 
     /// Fails if a flag may ask for a protection that the server does not apply. `settings` are those of all sources.
-    pub(super) fn check_protections(&self, settings: &Settings) -> Result<(), ConfigError> {
-        for (variable, flag) in &self.all {
-            check_flag(flag, settings).map_err(|it| it.at(Some(Location::Environment(variable))))?;
+    pub(super) fn check_protections(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+        for (at, word) in self.all.iter().enumerate() {
+            let before = self.all[..at].last().filter(|_| word.number > 1);
+            check_word(word, before)
+                .and_then(|()| check_flag(word, settings))
+                .map_err(|it| it.at(Some(word.place.clone())))?;
+        }
+        for Mention { flag, place, is_optional } in &self.mentions {
+            let Some((name, value)) = property(flag) else { continue };
+            if settings.iter().any(|(set, _)| set == name) {
+                continue;
+            }
+            let Some(key) = keys::find(name) else { continue };
+            let setting = Setting { key: key.name.to_owned(), value: value.to_owned(), place: place.clone() };
+            let problem = "this flag does not reach the server";
+            if !is_optional && protections::is_requested(key, value) {
+                let advice = "add it to SERVER_JVMFLAGS, and check that no later line replaces that variable";
+                return Err(setting.error(ErrorKind::Unprotected, problem, advice));
+            } else if !is_optional {
+                settings.notice(NoticeKind::Different, &setting, problem);
+            }
         }
         Ok(())
     }
 
     /// All system properties that the flags set.
     pub(super) fn system_properties(&self) -> std::collections::BTreeMap<String, String> {
-        let pairs = self.all.iter().filter_map(|(_, flag)| flag.strip_prefix("-D")?.split_once('='));
+        let pairs = self.all.iter().filter_map(|word| word.text.strip_prefix("-D")?.split_once('='));
         pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
     }
 
@@ -107,8 +154,8 @@ impl Flags {
         let mut notices: Vec<_> = MONITORING
             .iter()
             .filter_map(|name| {
-                let (variable, _) = self.all.iter().find(|(_, flag)| flag.starts_with(name))?;
-                Some(notice(name, Some(Location::Environment(variable))))
+                let word = self.all.iter().find(|word| word.text.starts_with(name))?;
+                Some(notice(name, Some(word.place.clone())))
             })
             .collect();
         if notices.is_empty() && variables.get(JMX_PORT).is_some_and(|port| !port.is_empty()) {
@@ -118,61 +165,89 @@ impl Flags {
     }
 }
 
-fn heap_limit(flags: &[(&'static str, String)], variables: &Variables) -> Option<Notice> {
-    let is_limit = |flag: &str| ["-Xmx", "-XX:MaxHeapSize", "-XX:MaxRAM"].iter().any(|name| flag.starts_with(name));
-    let (key, place) = match flags.iter().rfind(|(_, flag)| is_limit(flag)) {
-        Some((variable, flag)) => (flag.as_str(), Some(Location::Environment(variable))),
-        None => (HEAP.into_iter().find(|name| variables.get(*name).is_some_and(|value| !value.is_empty()))?, None),
+fn heap_limit(flags: &[Word], variables: &Variables) -> Option<Notice> {
+    let (key, place) = match flags.iter().rfind(|word| starts_with_any(&word.text, HEAP_LIMITS)) {
+        Some(word) => (word.text.as_str(), Some(word.place.clone())),
+        None => (variables.get(HEAP).filter(|value| !value.is_empty()).map(|_| HEAP)?, None),
     };
     let text =
         "ignored, so the server may use all memory of its machine or container; to limit it, set zoo.memory in zoo.cfg";
     Some(Notice { kind: NoticeKind::Different, key: key.to_owned(), place, text: text.to_owned() })
 }
 
-/// Fails if the server would lack a protection because it does not apply `flag`.
-fn check_flag(flag: &str, settings: &Settings) -> Result<(), ConfigError> {
+fn starts_with_any(text: &str, starts: &[&str]) -> bool {
+    starts.iter().any(|start| text.starts_with(start))
+}
+
+/// The notice for a word that sets no key, and has no notice of its own.
+fn ignored(Word { text, place, number }: &Word) -> Option<Notice> {
+    if property(text).is_some() || starts_with_any(text, MONITORING) || starts_with_any(text, HEAP_LIMITS) {
+        return None;
+    }
+    let name = text.split('=').next().unwrap_or_default();
+    let key = match name.strip_prefix("-D") {
+        Some(name) if name.contains('.') || text.contains('=') => name.to_owned(),
+        None if starts_with_any(name, OPTIONS) => name.to_owned(),
+        _ => format!("word {number} of {place}"),
+    };
+    let text = jvm_security::explanation(&key).to_owned();
+    Some(Notice { kind: NoticeKind::ApacheOnly, key, place: Some(place.clone()), text })
+}
+
+/// Fails if `word` may hide flags, or cuts off the value of the flag `before` it.
+fn check_word(word: &Word, before: Option<&Word>) -> Result<(), ConfigError> {
+    let follows_key = before.and_then(|it| keys::find(property(&it.text)?.0)).is_some();
+    let (problem, advice) = if let Some(damage) = damage(&word.text) {
+        (format!("{damage}, so a flag would be lost"), "retype it, with a plain space before each flag")
+    } else if starts_with_any(&word.text, &["@", "-XX:VMOptionsFile="]) {
+        let problem = "names a file of flags, which is not read, and they may protect the data";
+        (problem.to_owned(), "move its -D flags into this variable or into zoo.cfg")
+    } else if follows_key && !word.text.starts_with('-') {
+        ("is no flag, and may belong to the value before it".to_owned(), "remove the space, or set the key in zoo.cfg")
+    } else {
+        return Ok(());
+    };
+    Err(ConfigError::new(ErrorKind::Unprotected, format!("word {} {problem}", word.number), advice))
+}
+
+/// Fails if the server would lack a protection because it does not apply this flag.
+fn check_flag(Word { text, place, .. }: &Word, settings: &Settings) -> Result<(), ConfigError> {
     let refuse = |key: &str, problem, advice| Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key));
     let setting = |wanted: &str| settings.iter().find(|(name, _)| *name == wanted).map(|(_, setting)| setting);
-    if flag.starts_with('@') || flag.starts_with("-XX:VMOptionsFile=") {
-        let advice = "move its -D flags into this variable or into zoo.cfg";
-        return refuse(flag, "this file of flags is not read, and they may protect the data", advice);
-    }
-    if flag.eq_ignore_ascii_case(CHECK_REVOCATION)
-        && setting("ssl.crl").and_then(|_| setting("ssl.quorum.crl")).is_none()
-    {
-        let advice = "set both ssl.crl and ssl.quorum.crl to true or false in zoo.cfg";
-        return refuse(flag, "has no effect, so revoked certificates would be accepted", advice);
-    }
-    let Some((name, value)) = property(flag) else { return Ok(()) };
+    let Some((name, value)) = property(text) else {
+        let (name, value) = text.split_once('=').unwrap_or((text, ""));
+        if let Some(key) = meant(name).filter(|key| setting(key.name).is_none())
+            && (protections::is_requested(key, value) || value.is_empty() && key.protection == Protection::Switch(true))
+        {
+            let prefix = if key.flag == Flag::Bare { "" } else { "zookeeper." };
+            let advice = format!("write -D{prefix}{}=VALUE without spaces", key.name);
+            return refuse(key.name, "a flag is misspelled, so the protection would stay off", advice);
+        }
+        let Some(name) = name.strip_prefix("-D") else { return Ok(()) };
+        return jvm_security::check(&Setting { key: name.into(), value: value.into(), place: place.clone() }, settings);
+    };
     let Some(key) = keys::find(name) else { return Ok(()) };
     if setting(name).is_some_and(|configured| configured.value == value || settings.overrides_flags(configured)) {
         Ok(())
     } else if key.flag == Flag::Never && protections::is_requested(key, value) {
-        refuse(name, "has no effect as a flag, so the protection would stay off", "set the key in zoo.cfg")
+        refuse(name, "has no effect as a flag, so the protection would stay off", "set the key in zoo.cfg".to_owned())
     } else {
         Ok(())
     }
 }
 
-/// Returns all flags in order, each with its variable.
-fn split(variables: &Variables) -> Vec<(&'static str, String)> {
-    let of =
-        |name| words(variables.get(name).map_or("", String::as_str), name).into_iter().map(move |flag| (name, flag));
-    VARIABLES.into_iter().flat_map(of).collect()
+/// The key that a word probably stands for, although its `-D` or its prefix is wrong or missing.
+fn meant(name: &str) -> Option<Key> {
+    let name = name.trim_start_matches('-');
+    let name = name.strip_prefix(['D', 'd']).unwrap_or(name);
+    let is_prefix = |first: &str| strsim::osa_distance(&first.to_lowercase(), "zookeeper") <= 2;
+    let name = name.split_once('.').filter(|(first, _)| is_prefix(first)).map_or(name, |(_, rest)| rest);
+    keys::find(&spelling::nearest(name)?)
 }
 
-/// Java honors quotes in the variables that it reads itself. A shell splits the others at all whitespace.
-fn words(text: &str, variable: &str) -> Vec<String> {
-    let (mut words, mut word, mut quote) = (Vec::new(), String::new(), None);
-    for letter in text.chars() {
-        match (letter, quote) {
-            ('"' | '\'', None) if variable.contains("JAVA") => quote = Some(letter),
-            (_, Some(open)) if letter == open => quote = None,
-            (_, None) if letter.is_ascii_whitespace() => words.push(std::mem::take(&mut word)),
-            _ => word.push(letter),
-        }
-    }
-    words.into_iter().chain([word]).filter(|word| !word.is_empty()).collect()
+fn split(variables: &Variables, name: &str, place: &Location) -> Vec<Word> {
+    let words = words(variables.get(name).map_or("", String::as_str), name).into_iter();
+    words.zip(1..).map(|(text, number)| Word { text, place: place.clone(), number }).collect()
 }
 
 /// Returns the configuration key that a flag sets, and its value.
@@ -199,7 +274,7 @@ mod tests {
         let mut settings = Settings::default();
         flags.settings().for_each(|(key, value, place)| settings.add(key, value, place));
         own_keys.iter().for_each(|key| settings.add(key, "false", Location::CommandLine));
-        flags.check_protections(&settings).is_ok()
+        flags.check_protections(&mut settings).is_ok()
     }
 
     fn variables(pairs: &[(&str, &str)]) -> Variables {
@@ -229,7 +304,11 @@ mod tests {
 
     #[test]
     fn protective_flags_without_an_effect_are_refused() {
-        for flag in ["-Dzookeeper.sslQuorum=true", "-Dzookeeper.quorum.auth.enableSasl=true", CHECK_REVOCATION] {
+        for flag in [
+            "-Dzookeeper.sslQuorum=true",
+            "-Dzookeeper.quorum.auth.enableSasl=true",
+            "-Dcom.sun.net.ssl.checkRevocation=true",
+        ] {
             let flags = read(&[("KAFKA_OPTS", flag)]);
             assert!(!starts(&flags, &[]), "{flag}");
             assert!(
@@ -237,7 +316,23 @@ mod tests {
                 "zoo.cfg decides"
             );
         }
-        assert!(!starts(&read(&[("JDK_JAVA_OPTIONS", "@flags")]), &[]));
+        for flags in [
+            "@flags",
+            "-Dzookeeper.enforce.auth.enabled",
+            "-Dzookeeper.enforce.auth.enabled= true",
+            "-D zookeeper.enforce.auth.enabled=true",
+            "-dzookeper.enforce.auth.enabled=true",
+            "-DsessionRequireClientSASLAuth=true",
+            "-Djava.net.preferIPV4Stack=true",
+            "-Djava.security.manager",
+            "-DsocksProxyHost=proxy",
+        ] {
+            assert!(!starts(&read(&[("JDK_JAVA_OPTIONS", flags)]), &[]), "{flags}");
+        }
+        assert!(starts(
+            &read(&[("EXTRA_ARGS", "-name zookeeper -loggc --add-opens java.base/java.lang=ALL-UNNAMED")]),
+            &[]
+        ));
         assert!(starts(&read(&[("JVMFLAGS", "-Dzookeeper.sslQuorum=false")]), &[]));
     }
 

@@ -8,8 +8,8 @@ use std::sync::LazyLock;
 use super::key::Key;
 use super::notices::NoticeKind;
 use super::{
-    access, audit, backup, client, console, cores, credentials, ensemble, http, listen, members, memory, quorum,
-    quorum_tls, sasl, security, session, sharing, storage, throttling, tls, tree,
+    access, audit, backup, client, console, cores, credentials, ensemble, http, jvm_security, listen, members, memory,
+    network, quorum, quorum_tls, sasl, security, session, sharing, storage, throttling, tls, tree,
 };
 
 /// The keys that have an effect.
@@ -17,7 +17,7 @@ pub(super) static DECLARED: LazyLock<Vec<Key>> = LazyLock::new(|| {
     let server = [storage::KEYS, session::KEYS, tree::KEYS, memory::KEYS, cores::KEYS, backup::KEYS, audit::KEYS];
     let clients = [listen::KEYS, client::KEYS, throttling::KEYS, sharing::KEYS, http::KEYS, console::KEYS];
     let ensemble = [ensemble::KEYS, members::KEYS, quorum::KEYS, quorum_tls::KEYS];
-    let security = [access::KEYS, security::KEYS, sasl::KEYS, credentials::KEYS];
+    let security = [access::KEYS, security::KEYS, sasl::KEYS, credentials::KEYS, jvm_security::KEYS, network::KEYS];
     server.into_iter().chain(clients).chain(ensemble).chain(security).flatten().copied().chain(tls::keys()).collect()
 });
 
@@ -172,6 +172,7 @@ const APACHE_ONLY: &[&str] = &[
     "flushDelay",
     "follower.*",
     "forward_learner_requests_to_commit_processor_disabled",
+    "hostProvider.*",
     "intBufferStartingSizeBytes",
     "jmx.*",
     "jute.maxbuffer.extrasize",
@@ -196,6 +197,7 @@ const APACHE_ONLY: &[&str] = &[
     "request.timeout",
     "serializeLastProcessedZxid.enabled",
     "serverCnxnFactory",
+    "shuffleDnsResponse",
     "snapshotSizeFactor",
     "test.*",
     "testingonly.*",

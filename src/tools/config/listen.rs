@@ -1,10 +1,10 @@
 //! The addresses on which the server listens for clients.
 
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
+use std::net::{IpAddr, SocketAddr, SocketAddrV6};
 
 use zoo_core::quorum::HostPort;
-use zoo_runtime::os::net::resolver;
+use zoo_runtime::os::net::{resolver, stack};
 use zoo_runtime::os::process;
 
 use super::error::{ConfigError, ErrorKind};
@@ -51,7 +51,7 @@ impl From<SocketAddr> for Host {
 /// An address to listen on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Listen {
-    /// The host to listen on. `None` means all interfaces, both IPv6 and IPv4.
+    /// The host to listen on. `None` means all interfaces.
     pub host: Option<Host>,
     /// TCP port; 0 lets the system choose.
     pub port: u16,
@@ -67,8 +67,10 @@ impl Listen {
     pub(super) fn address(self) -> SocketAddr {
         match self.host {
             Some(host) => host.with_port(self.port),
-            None if process::has_ipv6() => (Ipv6Addr::UNSPECIFIED, self.port).into(),
-            None => (Ipv4Addr::UNSPECIFIED, self.port).into(),
+            None => {
+                let mut all = stack::wildcards(self.port).into_iter();
+                all.find(|address| address.is_ipv4() || process::has_ipv6()).expect("IPv4 is always among them")
+            }
         }
     }
 }
@@ -143,7 +145,7 @@ pub(super) fn client_address(
     Ok(Some(listen))
 }
 
-/// Resolves `host` to an address, preferring IPv4 as Java does. Returns `None` for the wildcard address, which means
+/// Resolves `host` to its preferred address. Returns `None` for the wildcard address, which means
 /// all interfaces.
 fn resolve(host: &str) -> Result<Option<Host>, String> {
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);

@@ -28,8 +28,8 @@ use super::quorum::{self, Participation, QuorumConfig};
 use super::settings::{Setting, Settings};
 use super::storage::{self, Folders};
 use super::{
-    Config, access, backup, client, cores, disclosure, http, ignored, listen, memory, protections, quorum_tls, sasl,
-    security, session, sharing, throttling, tls, tree,
+    Config, access, backup, client, cores, disclosure, http, ignored, jvm_security, listen, memory, network,
+    protections, quorum_tls, sasl, security, session, sharing, throttling, tls, tree,
 };
 
 /// Where the configuration comes from.
@@ -76,7 +76,7 @@ pub fn load(source: &Source, overrides: &[(String, String)], machine: &Machine) 
 }
 
 /// Like [`load()`], but also reads the JVM flags that Apache's start scripts would use. They come from the environment
-/// (`JVMFLAGS`, `KAFKA_OPTS` and others) and from `zookeeper-env.sh` and `java.env` next to zoo.cfg. As in Apache's server, a
+/// (`JVMFLAGS`, `KAFKA_OPTS` and others) and from scripts such as `java.env` next to zoo.cfg. As in Apache's server, a
 /// setting in `source` overrides a system property from these flags.
 pub fn load_with_environment(
     source: &Source,
@@ -85,7 +85,7 @@ pub fn load_with_environment(
     machine: &Machine,
 ) -> Result<Config, ConfigError> {
     let (mut settings, lines, flags) = collect(source, environment, overrides)?;
-    let dropped = flags.check_protections(&settings).err();
+    let dropped = flags.check_protections(&mut settings).and_then(|()| jvm_security::check_file(&mut settings)).err();
     let config = protections::check(&settings).and_then(|()| assemble(&mut settings, lines, source.file(), machine));
     let mut config = config.map_err(|error| dropped.clone().unwrap_or_else(|| ignored::explain(error, &settings)))?;
     settings.notices.extend(flags.heap_limit.filter(|_| config.memory_limit.is_none()));
@@ -221,6 +221,7 @@ struct Basics {
 }
 
 fn read_basics(settings: &mut Settings, lines: Vec<MemberLine>, file: Option<&Path>) -> Result<Basics, ConfigError> {
+    network::read(settings)?;
     let folders = Folders::read(settings)?;
     let layout = folders.layout();
     let mut options =

@@ -221,12 +221,16 @@ fn own_principals(acceptor: &Login, proof: &Proof) -> Vec<String> {
     acceptor.principal.iter().chain(dialer).map(full).collect()
 }
 
+/// Java allows a `file:` URL, and a leading `=`, which means "use only this file".
+pub(super) fn java_path(value: &str) -> PathBuf {
+    let path = value.trim_start_matches('=');
+    path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path).into()
+}
+
 impl Jaas {
     fn read(settings: &mut Settings, checks_keytabs: bool) -> Result<Option<Self>, ConfigError> {
         let Some(setting) = settings.text(JAAS_FILE) else { return Ok(None) };
-        // Java allows a `file:` URL, and a leading `=`, which means "use only this file".
-        let path = setting.value.trim_start_matches('=');
-        let path = PathBuf::from(path.strip_prefix("file://").or_else(|| path.strip_prefix("file:")).unwrap_or(path));
+        let path = java_path(&setting.value);
         let text = text_file::read(&path, Charset::Utf8Lossy).map_err(|error| {
             let problem = format!("{} cannot be read: {error}", path.display());
             setting.refuse(problem, "use a text file that the server's user can read")
@@ -237,6 +241,8 @@ impl Jaas {
             ConfigError::new(ErrorKind::Syntax, error.to_string(), "use the syntax of JAAS login configuration files")
                 .at(Some(place))
         })?;
+        // Such a property has an effect after all.
+        settings.notices.retain(|notice| !text.contains(&format!("${{{}}}", notice.key)) || !notice.text.is_empty());
         Ok(Some(Self { setting, path, sections, checks_keytabs }))
     }
 

@@ -70,7 +70,7 @@ impl TlsBuilder {
     /// # Errors
     /// If a file cannot be read or used, or a property is invalid.
     pub fn build(self) -> Result<Connector, TlsConfigError> {
-        let connector = self.secure().settings("").and_then(|mut all| all.connector()).map_err(|error| {
+        let connector = self.secure().settings(&[]).and_then(|mut all| all.connector()).map_err(|error| {
             // The caller has set these properties, and knows of no command line.
             TlsConfigError(ConfigError { place: error.place.filter(|place| *place != Location::CommandLine), ..error })
         })?;
@@ -82,7 +82,7 @@ impl TlsBuilder {
     }
 
     /// All properties. `java_flags` holds further ones, with the lowest priority.
-    pub(crate) fn settings(&self, java_flags: &str) -> Result<ClientSettings, ConfigError> {
+    pub(crate) fn settings(&self, java_flags: &[(&str, String)]) -> Result<ClientSettings, ConfigError> {
         ClientSettings::read(ClientSource { java_flags, file: self.file.as_deref(), settings: &self.properties })
     }
 

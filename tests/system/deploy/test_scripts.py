@@ -416,7 +416,7 @@ def test_variables_of_confluent(image):
         ssl.ocsp=true skipACL=no authProvider.sasl=a.B quorum.auth.learnerRequireSasl=true""")
     assert (image.data / "myid").read_text() == "2\n"
     assert all(file.stat().st_mode & 0o77 == 0 for file in image.conf.iterdir()), "they hold a password"
-    passed = image.run("docker-entrypoint.sh", "printenv", "ZOO_SERVER_OPTS", "KAFKA_OPTS", **variables).stdout
+    passed = image.run("docker-entrypoint.sh", "printenv", "ZOO_SERVER_OPTS", "KAFKA_JMX_OPTS", **variables).stdout
     assert passed.split() == ["--log-level", "warn", "-Dzookeeper.skipACL=no"]
 
 

@@ -23,6 +23,7 @@ def conf():
         (folder / "zoo.cfg").write_text(f"dataDir={top}/data\nclientPort=2181\n")
         (folder / "more").write_text(f"{SETS}\nfalse\n")
         (folder / "broken").write_text(f"PASSWORD=hunter2 )\n{SETS}\n")
+        (folder / "broken later").write_text(f"true\nPASSWORD=hunter2 )\n{SETS}\n")
         yield folder
 
 
@@ -51,11 +52,12 @@ def test_flags_apply(conf):
         f"set -euxo pipefail\nSERVER_JVMFLAGS=\n{SETS}\nPASSWORD=hunter2",
         f"declare {SETS}\nreturn 1\nSERVER_JVMFLAGS=",
         f"echo hunter2; trap 'echo bye' EXIT; exec 3>&1 >/dev/null; cd /; read -r line; PATH= IFS=x; {SETS}",
+        f"JAVA_HOME=$(missing-java 2>/dev/null)\n{SETS}",
         f'[ "$1" = start ] && {SETS}',
     ]:
         assert applies(done := check(conf, script)), (script, done)
     assert "printed errors" not in done.stderr
-    assert applies(done := check(conf, f"hunter2\n{SETS}")) and "printed errors" in done.stderr, done
+    assert applies(done := check(conf, f"ls /hunter2\n{SETS}")) and "printed errors" in done.stderr, done
 
 
 def test_a_script_that_may_lose_flags_is_refused(conf):
@@ -64,8 +66,11 @@ def test_a_script_that_may_lose_flags_is_refused(conf):
         ("exec true", "ends the shell"),
         ("set -e; false", "ends the shell"),
         ("PASSWORD=hunter2 )", "syntax error"),
-        ('true\n[ -f "$ZOOCFGDIR/broken" ] && . "$ZOOCFGDIR/broken"', "java.env:2 loads"),
-        ("source $UNSET/missing", "java.env:1 loads"),
+        ('true\n[ -f "$ZOOCFGDIR/broken" ] && . "$ZOOCFGDIR/broken"', "java.env:2: loads"),
+        ("source $UNSET/missing", "java.env:1: loads"),
+        ('. "$ZOOCFGDIR/broken later"', "java.env:1: loads"),
+        ("hunter2", "java.env:1: bash cannot run"),
+        ('JVMFLAGS="$(cat /missing)"', "java.env:1: bash cannot run"),
     ]:
         assert is_refused(done := check(conf, f"{script}\n{SETS}"), reason), (script, done)
     (conf / "zookeeper-env.sh").write_text("exit")

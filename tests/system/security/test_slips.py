@@ -10,8 +10,9 @@ from tests.system.lib.commands import zoo_server
 
 BAD_BYTE = "\udcff"
 FLAGS = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "EXTRA_ARGS", "KAFKA_OPTS", "SERVER_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"]
+FLAGS += ["KAFKA_HEAP_OPTS", "KAFKA_JVM_PERFORMANCE_OPTS", "KAFKA_GC_LOG_OPTS", "KAFKA_JMX_OPTS", "KAFKA_LOG4J_OPTS"]
 OTHERS = ["HOME", "USER", "LOGNAME", "TMPDIR", "PATH", "KRB5_CONFIG", "KUBERNETES_SERVICE_HOST", "ZOO_SOURCED_DIR", "JMXPORT"]
-OTHERS += ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "ZK_SERVER_HEAP", "KAFKA_HEAP_OPTS", "SSL_CERT_FILE"]
+OTHERS += ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "ZK_SERVER_HEAP", "JAVA_OPTS", "ZOO_FAILURES", "SSL_CERT_FILE"]
 
 
 def run(*words, **variables):
@@ -65,10 +66,10 @@ def test_secret_files(new_server, tmp_path):
     password, jaas = tmp_path / "password", tmp_path / "jaas.conf"
     server = new_server(tls.tls_keys() | sasl_keys(tmp_path) | {"ssl.keyStore.password": None, "ssl.keyStore.passwordPath": password})
     good = {password: tls.PASSWORD.encode(), jaas: JAAS.encode()}
-    # As in Apache's server, a password file may end with one line feed, and all other bytes belong to the password.
+    # A password file may end with one line end, and all other bytes belong to the password.
     for file, content, is_valid, words in [
         (password, good[password] + b"\n", True, "is valid"),
-        (password, good[password] + b"\r\n", False, "ssl.keyStore."),
+        (password, good[password] + b"\n\n", False, "ssl.keyStore."),
         (password, b"", False, "ssl.keyStore."),
         (password, b"\xff", False, "ssl.keyStore.passwordPath"),
         (jaas, good[jaas].replace(b"\n", b"\r\n") + b"\n// \xff\n", True, "is valid"),

@@ -30,7 +30,6 @@ translate_confluent() {
     copy_id ZOOKEEPER_SERVER_ID
     if ((${#keys[@]})) || [[ -n $server_id ]]; then style=confluent; fi
     copy_log_level ZOOKEEPER_LOG4J_ROOT_LOGLEVEL
-    confluent_flags
     # This variable only tells `cub` whether to log in with the JAAS file.
     if [[ ${KAFKA_OPTS:-} == *auth.login.config* ]] || is_off "${ZOOKEEPER_SASL_ENABLED:-}"; then
         take ZOOKEEPER_SASL_ENABLED || true
@@ -61,16 +60,6 @@ confluent_list() {
     for item in "${items[@]}"; do
         [[ $item =~ $3 ]] || fail 2 "$1: cannot use \"$item\"; write items such as $4, with semicolons between them"
         set_key "$1" "$2.$((++number))" "$item"
-    done
-}
-
-# Kafka's scripts pass these variables to Java too, so they may hold ZooKeeper's properties. The server reads KAFKA_OPTS.
-confluent_flags() {
-    local flag
-    for flag in ${KAFKA_LOG4J_OPTS:-} ${KAFKA_JMX_OPTS:-} ${KAFKA_JVM_PERFORMANCE_OPTS:-} ${KAFKA_HEAP_OPTS:-}; do
-        if [[ $flag =~ ^-D(zookeeper|jute|readonlymode|znode|java\.security)\. ]]; then
-            export KAFKA_OPTS="$flag ${KAFKA_OPTS:-}"
-        fi
     done
 }
 

@@ -15,19 +15,19 @@ use super::{CLIENT, StoreSettings, protocols, suites};
 use crate::config::key::{Key, key};
 use crate::config::properties_file::read_properties;
 use crate::config::settings::{Setting, Settings};
-use crate::config::{ConfigError, Location};
+use crate::config::{ConfigError, ErrorKind, Location, flag_words};
 
 /// The setting that names a PEM file with the private key. It is needed if the file in `ssl.keyStore.location` contains
 /// only the certificate. Apache ZooKeeper has no such setting.
 pub(in crate::config) const PRIVATE_KEY: Key = key("zoo.ssl.privateKey.location");
 
-const SECURE: Key = key("client.secure").or("false");
+pub(in crate::config) const SECURE: Key = key("client.secure").or("false");
 
 /// Where a client's settings come from.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::config) struct ClientSource<'a> {
-    /// The JVM flags, as one string.
-    pub(in crate::config) java_flags: &'a str,
+    /// The variables with JVM flags, and their values.
+    pub(in crate::config) java_flags: &'a [(&'a str, String)],
     /// The path of a settings file in Java's properties format.
     pub(in crate::config) file: Option<&'a Path>,
     /// Key-value pairs from the command line.
@@ -39,8 +39,12 @@ pub(in crate::config) struct ClientSource<'a> {
 /// # Errors
 /// If a file cannot be read or used.
 pub(in crate::config) fn connector(settings: &mut Settings) -> Result<Option<Connector>, ConfigError> {
-    let Some(by) = settings.enabled(SECURE) else { return Ok(None) };
-    let names = if settings.flag(NAMES) { HostNames::Checked } else { HostNames::Ignored };
+    // Java reads every other word as false, which would turn a protection off.
+    if settings.get(SECURE).value.is_empty() || !settings.boolean(SECURE)? {
+        return Ok(None);
+    }
+    let by = settings.get(SECURE);
+    let names = if settings.boolean(NAMES)? { HostNames::Checked } else { HostNames::Ignored };
     let (keys, trusted) = (keys(settings)?, trusted(settings, &by)?);
     build(settings, keys, trusted, names).map(Some)
 }
@@ -77,7 +81,11 @@ fn refuse(store: &Setting, error: &TlsError) -> ConfigError {
 
 pub(in crate::config) fn read(source: ClientSource<'_>) -> Result<Settings, ConfigError> {
     let mut settings = Settings::default();
-    for flag in source.java_flags.split_whitespace() {
+    for flag in source.java_flags.iter().flat_map(|(variable, text)| flag_words::words(text, variable)) {
+        if let Some(damage) = flag_words::damage(&flag) {
+            let error = ConfigError::new(ErrorKind::Syntax, format!("a flag {damage}"), "retype it");
+            return Err(error.at(Some(Location::ClientEnvironment)));
+        }
         if let Some((key, value)) = flag.strip_prefix("-D").and_then(|flag| flag.split_once('=')) {
             settings.add(key, value, Location::ClientEnvironment);
             settings.properties.insert(key.to_owned(), value.to_owned());
@@ -135,6 +143,11 @@ fn trusted(settings: &mut Settings, by: &Setting) -> Result<(Certificates, Setti
     if let Some(location) = store.location.clone() {
         return Ok((store.load(&location, Purpose::Trust)?.trusted, location));
     }
+    if settings.properties.contains_key("javax.net.ssl.trustStore") {
+        return Err(
+            by.refuse("javax.net.ssl.trustStore has no effect", "set ssl.trustStore.location, or --cacert FILE")
+        );
+    }
     if let Some((certificates, path)) = system_trust() {
         return Ok((certificates, Setting { value: path.to_owned(), ..by.clone() }));
     }
@@ -179,7 +192,8 @@ mod tests {
         let switched_off = [("client.secure".to_owned(), "false".to_owned())];
         assert!(client_tls(ClientSource { settings: &switched_off, ..source }).expect("no TLS").is_none());
         assert!(with(&[]).expect("no TLS").is_none());
-        let java_flags = "-Xmx1g -Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/none.jks";
+        let flags = "-Xmx1g -Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location=/none.jks";
+        let java_flags = &[("JVMFLAGS", flags.to_owned())];
         let error = client_tls(ClientSource { java_flags, ..ClientSource::default() }).expect_err("no such file");
         assert!(error.to_string().starts_with("CLIENT_JVMFLAGS or JVMFLAGS: "), "{error}");
     }

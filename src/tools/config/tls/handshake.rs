@@ -3,7 +3,7 @@
 use zoo_runtime::tls::acceptor::cipher_suites;
 use zoo_runtime::tls::{ClientAuth, Protocol};
 
-use super::keys::{PortKeys, VersionKeys};
+use super::keys::{JAVA_PROTOCOLS, JAVA_SUITES, PortKeys, VersionKeys};
 use crate::config::error::{ConfigError, ErrorKind};
 use crate::config::settings::Settings;
 
@@ -36,11 +36,11 @@ pub(super) fn client_auth(settings: &mut Settings, names: &PortKeys) -> Result<C
 }
 
 /// Returns the TLS versions that `ssl.enabledProtocols` lists. Without that setting, returns only TLS 1.2 if
-/// `ssl.protocol` is `TLSv1.2`, and otherwise both TLS 1.2 and TLS 1.3.
+/// `ssl.protocol` is `TLSv1.2`, and otherwise Java's default or both TLS 1.2 and TLS 1.3.
 pub(in crate::config) fn protocols(settings: &mut Settings, names: VersionKeys) -> Result<Vec<Protocol>, ConfigError> {
     let one = settings.text(names.protocol);
-    let Some(setting) = settings.text(names.enabled_protocols).or_else(|| one.filter(|one| one.value == "TLSv1.2"))
-    else {
+    let own = settings.text(names.enabled_protocols).or_else(|| one.filter(|one| one.value == "TLSv1.2"));
+    let Some(setting) = own.or_else(|| settings.text(JAVA_PROTOCOLS)) else {
         return Ok(vec![Protocol::Tls13, Protocol::Tls12]);
     };
     let mut protocols = Vec::new();
@@ -66,7 +66,7 @@ pub(in crate::config) fn suites(
     settings: &mut Settings,
     names: VersionKeys,
 ) -> Result<Option<Vec<String>>, ConfigError> {
-    let Some(setting) = settings.text(names.suites) else { return Ok(None) };
+    let Some(setting) = settings.text(names.suites).or_else(|| settings.text(JAVA_SUITES)) else { return Ok(None) };
     let known = cipher_suites();
     let (suites, unknown): (Vec<String>, Vec<String>) =
         setting.value.split(',').map(|name| name.trim().to_owned()).partition(|name| known.contains(name));

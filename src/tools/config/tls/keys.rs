@@ -6,6 +6,10 @@ use crate::config::key::{Flag, Key, Protection, key};
 /// The client port and the built-in clients both read this key.
 pub(in crate::config) const NAMES: Key = key("ssl.hostnameVerification").or("true").protects(Protection::Switch(true));
 
+/// Java's defaults for all ports.
+pub(super) const JAVA_PROTOCOLS: Key = key("jdk.tls.server.protocols").access().bare_flag();
+pub(super) const JAVA_SUITES: Key = key("jdk.tls.server.cipherSuites").access().bare_flag();
+
 /// The keys that select protocol versions and cipher suites.
 #[derive(Clone, Copy)]
 pub(in crate::config) struct VersionKeys {
@@ -90,7 +94,7 @@ pub(super) const METRICS_WANT: Key = key("metricsProvider.ssl.want.client.auth")
 /// All of these keys.
 pub(in crate::config) fn keys() -> Vec<Key> {
     let mut stores = vec![ADMIN_KEY_STORE, ADMIN_TRUST_STORE, METRICS_KEY_STORE, METRICS_TRUST_STORE];
-    let mut all = vec![ADMIN_CRL, METRICS_NEED, METRICS_WANT];
+    let mut all = vec![ADMIN_CRL, METRICS_NEED, METRICS_WANT, JAVA_PROTOCOLS, JAVA_SUITES];
     for port in [CLIENT, QUORUM] {
         stores.extend([port.key_store, port.trust_store, port.outgoing_key_store, port.incoming_trust_store]);
         all.extend([port.client_auth, port.crl, port.ocsp, port.context_supplier, port.auth_provider, port.reload]);
