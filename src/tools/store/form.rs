@@ -109,6 +109,8 @@ fn check_key(text: &str, problem: &str) -> Result<(), String> {
 fn content(path: &str) -> Result<String, String> {
     match files::open(path.as_ref()).and_then(io::read_to_string) {
         Ok(text) if text.trim().is_empty() => Err("names an empty file".to_owned()),
+        // The store's library reads the file itself, and would take the mark for a part of the credentials.
+        Ok(text) if text.starts_with('\u{feff}') => Err("names a file with a byte order mark; remove that".to_owned()),
         Ok(text) => Ok(text),
         Err(error) => Err(format!("names a file that cannot be read: {error}")),
     }
