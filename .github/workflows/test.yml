@@ -49,9 +49,6 @@ jobs:
           key: ${{ matrix.group }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.group == 'system' || matrix.group == 'full'
-      # One Rust test needs Apache, which `tests/run` does not install.
-      - run: tests/system/lib/setup
-        if: matrix.group == 'short'
       - run: tests/run ${{ matrix.group }}
       - uses: actions/upload-artifact@v4
         if: failure()

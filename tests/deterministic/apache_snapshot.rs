@@ -16,6 +16,7 @@ use zoo_core::tree::ephemeral_type::OwnerOptions;
 use crate::skip::skip;
 
 #[test]
+#[ignore = "needs Apache, which `tests/run system` installs"]
 fn apache_reads_what_we_write() {
     let is_there = |command: &str| Command::new(command).arg("-version").output().is_ok();
     if !is_there("javac") || !is_there("java") || !Path::new("/usr/share/java/zookeeper.jar").exists() {

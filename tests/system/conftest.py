@@ -151,6 +151,9 @@ def require(name):
 GROUPS = ("short", "system", "full", "release", "applications", "kernels")
 # What a short test may need. None of it takes root to install.
 BASIC_NEEDS = {"kazoo", "io_uring", "two_cores"}
+# The PATH of a short test, so that one without its marker fails on every machine.
+BASIC_PATH = f"{TEST_ENV}/basic:{os.path.dirname(sys.executable)}"
+FULL_PATH = os.environ["PATH"]
 
 
 def group_of(item):
@@ -201,11 +204,14 @@ def pytest_collection_modifyitems(config, items):
 
 @pytest.hookimpl(tryfirst=True)
 def pytest_runtest_setup(item):
+    os.environ["PATH"] = FULL_PATH
     if IS_FUA:
         require("mounts")
     for marker in item.iter_markers():
         if marker.name in NEEDS:
             require(marker.name)
+    if group_of(item) == "short" and not IS_FUA:
+        os.environ["PATH"] = BASIC_PATH
 
 
 @pytest.hookimpl(wrapper=True)

@@ -38,6 +38,12 @@ def spans(store, **options):
     return [(span["from"] and int(span["from"]["zxid"], 16), int(span["to"]["zxid"], 16)) for span in found]
 
 
+def has_all_writes(store, last, **options):
+    """For an ensemble. A member that starts late gets a snapshot of the empty tree, so the archive may begin with an epoch."""
+    [(first, end)] = spans(store, **options)
+    return first is not None and first & 0xFFFF_FFFF == 0 and end == last
+
+
 def figure(server, name):
     """A `zk_backup_` figure of `mntr`, or -1 if it has none."""
     return int(server.mntr().get(f"zk_backup_{name}", "-1"), 0)

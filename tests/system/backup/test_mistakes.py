@@ -7,7 +7,20 @@ from pathlib import Path
 import pytest
 
 from tests.system import ROOT
-from tests.system.backup.helpers import archiving, away, backup, figure, is_warned, objects, restore, spans, timelines, wait_archived, write
+from tests.system.backup.helpers import (
+    archiving,
+    away,
+    backup,
+    figure,
+    has_all_writes,
+    is_warned,
+    objects,
+    restore,
+    spans,
+    timelines,
+    wait_archived,
+    write,
+)
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.disks import fill
@@ -99,7 +112,7 @@ def test_a_clean_stop_of_all_members_archives_every_write(new_ensemble, tmp_path
     ensemble.wait("the leader has lost its quorum", lambda: ensemble[leader].mode() != "leader")
     ensemble.stop(leader)
     # A busy machine may exceed the time limit.
-    assert "stopping before the archive is complete" in ensemble[leader].log() or spans(tmp_path) == [(0, last)]
+    assert "stopping before the archive is complete" in ensemble[leader].log() or has_all_writes(tmp_path, last)
 
 
 @pytest.mark.mounts

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.backup.cloud import KEY, POD, Cloud
-from tests.system.backup.helpers import archiving, backup, is_warned, spans, timelines, wait_archived, write
+from tests.system.backup.helpers import archiving, backup, has_all_writes, is_warned, spans, timelines, wait_archived, write
 from tests.system.backup.s3 import FAULTS
 from tests.system.lib import tls
 from tests.system.lib.client import Client
@@ -52,7 +52,7 @@ def test_members_that_lose_the_store_in_turn_leave_one_chain(new_proxy, s3_store
         wait_archived(ensemble[cut_off], last)
     assert ensemble.stop(3)[0] == 0 and "stopping before the archive is complete" in ensemble[3].log()
     environment = proxies[1].environment
-    assert len(timelines(s3_store, environment=environment)) == 1 and spans(s3_store, environment=environment) == [(0, last)]
+    assert len(timelines(s3_store, environment=environment)) == 1 and has_all_writes(s3_store, last, environment=environment)
     backup("verify", s3_store, environment=environment)
 
 

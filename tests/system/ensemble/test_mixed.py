@@ -307,6 +307,7 @@ def test_a_fuzzy_snapshot_raises_no_alarm(new_ensemble, tmp_path, victim):
     assert "digest differs" not in member.log()
 
 
+@pytest.mark.apache
 def test_an_idle_member_replaces_an_apache_leaders_snapshot(new_ensemble, tmp_path):
     """No write follows the snapshot, so the exact one has the same name."""
     ensemble = new_ensemble(("zoo", "zoo", "apache"), config=MIXED | {"snapshotSizeFactor": -1})
