@@ -160,22 +160,30 @@ def image(inputs, arch, output):
     shutil.copytree(inputs.notices, context, dirs_exist_ok=True)
     run("install", inputs.binaries[arch], context / "zoo-server")
     labels = {"version": VERSION, "revision": COMMIT, "source": REPOSITORY, "authors": CONTACT}
-    run(
-        "buildah",
-        "build",
-        "--isolation=chroot",
-        "--format=oci",
-        "--pull-never",
-        "--disable-compression=false",
-        f"--timestamp={EPOCH}",
-        f"--build-context=build={context}",
-        f"--build-arg=RUNTIME_IMAGE={inputs.base_image}",
-        *(f"--label=org.opencontainers.image.{name}={value}" for name, value in labels.items() if value),
-        f"--tag=oci-archive:{output}/zoo-server-{VERSION}-image-{arch}.oci.tar:{IMAGE}:{VERSION}",
-        "--file",
-        DOCKERFILE,
-        ROOT,
-    )
+
+    def build(style: str, *options: str) -> str:
+        # A pattern for the default image's file must not match the others.
+        name, tag = (f"zoo-server.{style}", f"{VERSION}-{style}") if style else ("zoo-server", VERSION)
+        archive = f"oci-archive:{output}/{name}-{VERSION}-image-{arch}.oci.tar"
+        run(
+            "buildah",
+            "build",
+            "--isolation=chroot",
+            "--format=oci",
+            "--pull-never",
+            "--disable-compression=false",
+            f"--timestamp={EPOCH}",
+            *(f"--label=org.opencontainers.image.{key}={value}" for key, value in labels.items() if value),
+            f"--tag={archive}:{IMAGE}:{tag}",
+            *options,
+            ROOT,
+        )
+        return archive
+
+    from_base = (f"--build-context=build={context}", f"--build-arg=RUNTIME_IMAGE={inputs.base_image}", f"--file={DOCKERFILE}")
+    build("", *from_base)
+    without_volumes = pull(build("bitnami", *from_base, "--target=bitnami"))
+    build("confluent", f"--build-arg=BASE_IMAGE={without_volumes}", f"--file={DOCKERFILE.with_name('confluent.Dockerfile')}")
 
 
 def chart(inputs, _, output):

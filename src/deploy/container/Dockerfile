@@ -1,6 +1,11 @@
-# A replacement for the official ZooKeeper image, and for Confluent's and Bitnami's. Build it from the top of the repository:
+# Replacements for the official ZooKeeper image, and for Bitnami's and Confluent's. Build them from the top of the repository:
 #
 #   docker build -t zoo-server -f src/deploy/container/Dockerfile .
+#   docker build -t zoo-server:bitnami --target bitnami -f src/deploy/container/Dockerfile .
+#   docker build -t zoo-server:confluent - <src/deploy/container/confluent.Dockerfile
+#
+# They differ only in their volumes, which must be exactly those of the replaced image. An extra one would cover a part of
+# the user's volume. Without one, Compose would not pass the old container's anonymous volume on.
 
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE is Debian or Ubuntu, with a glibc that is at least as new.
 ARG BUILD_IMAGE=rust:1.95-bookworm
@@ -27,7 +32,8 @@ RUN install -D zoo-server /tree/bin/zoo-server && rm zoo-server \
     && chmod -R u=rwx,go=rx,a-s /tree \
     && find . -maxdepth 1 -type f -exec chmod 644 bin/zkEnv.sh container/entrypoint/* {} +
 
-FROM ${RUNTIME_IMAGE}
+# Bitnami's image declares no volumes.
+FROM ${RUNTIME_IMAGE} AS bitnami
 
 # Health checks that were written for the official image use these tools. Kerberos needs libgssapi-krb5-2.
 RUN apt-get update \
@@ -62,16 +68,19 @@ ENV ZOO_CONF_DIR=/conf \
     ZOO_DATA_DIR=/data \
     ZOO_LOG_DIR=/logs \
     ZOOCFGDIR=/conf \
+    IMAGE_STYLE=bitnami \
     PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/usr/share/zoo-server/bin
 
 COPY --from=files /tree/ /usr/
 
 LABEL org.opencontainers.image.title="zoo-server" org.opencontainers.image.licenses="Apache-2.0"
 WORKDIR /usr/share/zoo-server
-# Compose passes an anonymous volume of Confluent's image on only if the new image has a volume at the same path.
-VOLUME ["/data", "/datalog", "/logs", "/var/lib/zookeeper/data", "/var/lib/zookeeper/log"]
 EXPOSE 2181 2888 3888 8080
 # There is no USER, as in the official image: the entrypoint needs root to take over a mounted directory. It then
 # switches to the user zookeeper, or to Bitnami's 1001.
 ENTRYPOINT ["/docker-entrypoint.sh"]
 CMD ["zkServer.sh", "start-foreground"]
+
+FROM bitnami
+ENV IMAGE_STYLE=official
+VOLUME ["/data", "/datalog", "/logs"]

@@ -53,7 +53,10 @@ check_volumes
 "${style}_defaults"
 write_config
 write_id "$@"
-if [[ ${1:-} == zkServer.sh && ${2:-} == start* || ${1:-} == zoo-server && ${2:-} == run ]]; then protect_new_tree; fi
+if [[ ${1:-} == zkServer.sh && ${2:-} == start* || ${1:-} == zoo-server && ${2:-} == run ]]; then
+    check_image_style
+    protect_new_tree
+fi
 
 # A command can name /conf/zoo.cfg, even if a read-only root has sent the file elsewhere.
 command=()

@@ -16,6 +16,8 @@ from tests.system.deploy.sandbox import bootstrap_debian, install_debian, run
 from tests.system.lib.servers import zoo_binary
 
 NAME = "localhost/zoo-server:test"
+# The image that replaces each of the others.
+NAMES = {"official": NAME, "bitnami": f"{NAME}-bitnami", "confluent": f"{NAME}-confluent"}
 BASE = "localhost/debian:1"
 STORE = Path(TEST_ENV, "images").resolve()
 
@@ -86,30 +88,28 @@ def export_base(file):
     return f"oci-archive:{file}"
 
 
-def build(compiles=False, source=ROOT):
-    """Returns the path of an archive with the image NAME. `source` is the clone to build from. Needs root."""
-    archive = Path(source, "target", "test-images", "compiled.tar" if compiles else "zoo-server.tar")
+def build(compiles=False, source=ROOT, style="official"):
+    """Returns the path of an archive with the image NAMES[style]. `source` is the clone to build from. Needs root."""
+    archive = Path(source, "target", "test-images", "compiled.tar" if compiles else f"{style}.tar")
     archive.parent.mkdir(parents=True, exist_ok=True)
     with locked_store(), tempfile.TemporaryDirectory(dir=STORE) as folder:
         options = (compiler if compiles else given_binary)(Path(folder))
         options.append(f"--build-arg=RUNTIME_IMAGE={debian_image(BASE)}")
-        buildah(
-            "build",
-            "--isolation=chroot",
-            "--format=docker",
-            "--layers",
-            "--pull-never",
-            *options,
-            "-t",
-            NAME,
-            "-f",
-            f"{source}/src/deploy/container/Dockerfile",
-            source,
-        )
+        command, files = ("build", "--isolation=chroot", "--format=docker", "--layers", "--pull-never"), f"{source}/src/deploy/container"
+        options += [f"--tag={NAME}"] if style == "official" else [f"--tag={NAMES['bitnami']}", "--target=bitnami"]
+        buildah(*command, *options, f"--file={files}/Dockerfile", source)
+        if style == "confluent":
+            buildah(
+                *command,
+                f"--build-arg=BASE_IMAGE={NAMES['bitnami']}",
+                f"--tag={NAMES[style]}",
+                f"--file={files}/confluent.Dockerfile",
+                source,
+            )
         # Another test may be reading the old archive.
         new = archive.with_suffix(".new")
         new.unlink(missing_ok=True)
-        buildah("push", NAME, f"docker-archive:{new}:{NAME}")
+        buildah("push", NAMES[style], f"docker-archive:{new}:{NAMES[style]}")
         new.replace(archive)
         remove_old_images()
     return str(archive)

@@ -199,7 +199,7 @@ def test_wheel(m):
 
 def test_image(release):
     install_debian("docker.io", "iptables", "podman", "crun", "runsc", "skopeo")
-    file = only(release, "*-image-x86_64.oci.tar")
+    file = only(release, "zoo-server-*-image-x86_64.oci.tar")
     assert json.loads(run("tar", "-xOf", file, "oci-layout")) == {"imageLayoutVersion": "1.0.0"}
     with Sandbox() as box:
         podman = Engine(
@@ -222,6 +222,9 @@ def test_image(release):
             assert podman("exec", name, "find", "/usr", "/opt", "-name", "java", "-o", "-name", "rustc") == ""
             podman("cp", f"{name}:/usr/share/zoo-server", box.path("copy"))
         check_notices(box.path("copy"))
+        for style, count in (("bitnami", 0), ("confluent", 3)):
+            loaded = podman("load", "-i", only(release, f"zoo-server.{style}-*-image-x86_64.oci.tar")).split()[-1]
+            assert loaded.endswith(f"zoo-server:{VERSION}-{style}") and len(podman.inspect(loaded)["Config"].get("Volumes", ())) == count
 
         os.mkdir(box.path("guide"))
         os.symlink(file, box.path("guide", file.name))

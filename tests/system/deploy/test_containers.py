@@ -51,9 +51,9 @@ class Engine:
         return json.loads(self("inspect", name))[0]
 
     @contextlib.contextmanager
-    def server(self, *options, command=()):
+    def server(self, *options, command=(), style="official"):
         """Runs the image until it logs that it serves. At the end, the server must stop cleanly."""
-        name = self("run", "-d", *options, image.NAME, *command)
+        name = self("run", "-d", *options, image.NAMES[style], *command)
         try:
             self.box.wait_for("the log line", lambda: BINDING.search(self.logs(name)) or not self.inspect(name)["State"]["Running"])
             assert BINDING.search(self.attempt("logs", name).stdout)
@@ -133,6 +133,8 @@ def docker_with_image(name, compiles):
 def docker():
     """Its image has the binary in ZOO_SERVER."""
     with docker_with_image("containers", compiles=False) as engine:
+        for style in ("bitnami", "confluent"):
+            engine("load", "-i", image.build(style=style))
         yield engine
 
 
@@ -152,7 +154,7 @@ def test_docker_without_options(docker):
         serves_kazoo(docker, name)
         assert docker.user_of_server(name) == "1000:1000"
         config = docker.inspect(name)["Config"]
-        assert set(config["Volumes"]) == {"/data", "/datalog", "/logs", "/var/lib/zookeeper/data", "/var/lib/zookeeper/log"}
+        assert set(config["Volumes"]) == {"/data", "/datalog", "/logs"}
         assert set(config["ExposedPorts"]) == {"2181/tcp", "2888/tcp", "3888/tcp", "8080/tcp"}
         for check in (
             "echo ruok | nc localhost 2181 | grep imok",
@@ -186,10 +188,33 @@ def test_refusals(docker):
         ("-eZOO_ENABLE_AUTH=yes", 2, "ZOO_SERVER_USERS"),
         ("--cap-drop=ALL", 2, "--user 1000:1000"),
         ("--cap-drop=ALL -eZOO_SERVER_ID=1", 2, "--user 1001:0"),
-        ("-vparent:/var/lib/zookeeper -eZOO_DATA_DIR=/var/lib/zookeeper/data", 3, "anonymous volume hides"),
+        ("-eZOOKEEPER_CLIENT_PORT=2181", 3, "use the confluent tag"),
     ):
         done = docker.attempt("run", "--rm", *options.split(), image.NAME)
         assert done.returncode == code and advice in done.stderr, done
+    for options, advice in (
+        ("-vparent:/var/lib/zookeeper -eZOO_DATA_DIR=/var/lib/zookeeper/data", "anonymous volume hides"),
+        ("", "default tag"),
+    ):
+        done = docker.attempt("run", "--rm", *options.split(), image.NAMES["confluent"])
+        assert done.returncode == 3 and advice in done.stderr, done
+
+
+def test_volumes_of_the_other_tags(docker):
+    volumes = {style: set(docker.inspect(name)["Config"]["Volumes"] or ()) for style, name in image.NAMES.items()}
+    assert volumes["confluent"] == {"/var/lib/zookeeper/data", "/var/lib/zookeeper/log", "/etc/zookeeper/secrets"}
+    assert volumes["bitnami"] == set()
+
+
+def test_a_claim_above_the_data_outlives_the_container(docker):
+    """Such manifests have their own command, so no check of the entrypoint runs."""
+    config = docker.box.write("claim.cfg", "dataDir=/var/lib/zookeeper/data\ndataLogDir=/var/lib/zookeeper/datalog\nclientPort=2181\n")
+    options = ("-vclaim:/var/lib/zookeeper", f"-v{config}:/conf/zoo.cfg:ro", "--entrypoint=zkServer.sh")
+    with docker.server(*options, command=["start-foreground"]) as name:
+        docker("exec", name, "zkCli.sh", "create", "/kept", "value")
+    assert Path(docker.inspect("claim")["Mountpoint"], "data/zoo-1/has-log").exists()
+    with docker.server(*options, command=["start-foreground"]) as name:
+        assert docker("exec", name, "zkCli.sh", "get", "/kept") == "value"
 
 
 @pytest.mark.apache
@@ -295,8 +320,11 @@ def test_new_data_goes_to_the_mounted_volume(docker, options, data, user):
 
 
 def test_commands_and_files_of_other_images(docker):
-    for variable, script in (("ZOOKEEPER_SERVER_ID", "/etc/confluent/docker/run"), ("ZOO_SERVER_ID", "/entrypoint.sh /run.sh")):
-        with docker.server(command=["bash", "-c", f"export {variable}=7; exec {script}"]) as name:
+    for style, variable, script in (
+        ("confluent", "ZOOKEEPER_SERVER_ID", "/etc/confluent/docker/run"),
+        ("bitnami", "ZOO_SERVER_ID", "/entrypoint.sh /run.sh"),
+    ):
+        with docker.server(command=["bash", "-c", f"export {variable}=7; exec {script}"], style=style) as name:
             assert docker("exec", name, "sh", "-c", "cat $(sed -n s/^dataDir=//p /conf/zoo.cfg)/myid") == "7"
     config = docker.box.write("bitnami.cfg", "dataDir=/bitnami/zookeeper/data\nclientPort=2181\n4lw.commands.whitelist=ruok\n")
     with docker.server("-v", f"{config}:/opt/bitnami/zookeeper/conf/zoo.cfg:ro") as name:
@@ -320,7 +348,7 @@ class Project:
         self.compose = Engine(
             self.box,
             "env",
-            f"IMAGE={image.NAME}",
+            f"IMAGE={image.NAMES[style]}",
             "docker-compose",
             "-p",
             "old",

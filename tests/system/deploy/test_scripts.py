@@ -531,6 +531,21 @@ def test_entrypoint_reports_anonymous_volumes(image):
     assert f"{BITNAMI_DATA} is not used" in said("bitnami", ALLOW_ANONYMOUS_LOGIN="yes")
 
 
+def test_the_default_image_has_only_the_official_volumes():
+    """Another one would cover a part of a claim at /var/lib/zookeeper."""
+    assert re.findall(r"(?m)^VOLUME (.*)", DOCKERFILE) == ['["/data", "/datalog", "/logs"]']
+
+
+def test_an_image_without_the_volume_of_the_style_does_not_start_empty(image):
+    (image.folder / CONFLUENT_DATA).mkdir(parents=True)
+    image.write(f"{CONFLUENT_DATA}/myid", 1)
+    confluent = {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOO_SERVER_OPTS": "--check"}
+    assert "use the confluent tag" in image.run(*START, code=3, IMAGE_STYLE="official", **confluent).stderr
+    image.run(*START, IMAGE_STYLE="confluent", **confluent)
+    mounts = image.write("mounts", f"1 1 0:1 /volumes/mine/_data {image.folder}/var/lib/zookeeper rw")
+    image.run(*START, IMAGE_STYLE="official", ENTRYPOINT_MOUNTS=str(mounts), **confluent)
+
+
 @pytest.mark.parametrize(
     "variables, port",
     [

@@ -67,9 +67,9 @@ check_volumes() {
     for other in "${DATA_DIRS[@]}"; do
         if [[ $other -ef $in_use ]] || ! has_data "$other"; then continue; fi
         if [[ -z $named_dir ]]; then
-            fail 3 "both $in_use and $other hold data; remove the volume that you do not need, or set ZOO_CFG_EXTRA=dataDir=DIRECTORY"
+            fail 3 "both $in_use and $other hold data; start without the volume that you do not need, or set ZOO_CFG_EXTRA=dataDir=DIRECTORY"
         elif [[ $other != "$ZOO_DATA_DIR" ]] && ! has_data "$in_use"; then
-            fail 3 "dataDir=$in_use is empty, but $other holds data; correct dataDir, or remove that volume"
+            fail 3 "dataDir=$in_use is empty, but $other holds data; correct dataDir, or start without that volume"
         fi
         say "ignoring the data in $other, because dataDir is $in_use"
     done
@@ -80,7 +80,7 @@ check_volumes() {
     check_anonymous_volumes "$in_use"
 }
 
-# Like Confluent's, this image has volumes below /var/lib/zookeeper. They cover what a volume at that path has there.
+# The image for Confluent's users has volumes below /var/lib/zookeeper. They cover what a volume at that path has there.
 check_hidden_volume() {
     local parent=${DATA_DIRS[confluent]%/*}
     if [[ $1 -ef ${DATA_DIRS[confluent]} ]] && is_mounted "$parent" && ! is_mounted "${DATA_DIRS[confluent]}"; then
@@ -105,6 +105,16 @@ check_anonymous_volumes() {
             fail 3 "an anonymous volume hides $log in your volume at $parent; mount $log itself"
         fi
         say "$1 is on your volume, but the transaction log in $log ends with the container; mount a volume there too"
+    fi
+}
+
+# The replaced image has an anonymous volume for the data, and only the image of the same style inherits it.
+check_image_style() {
+    local tag=${place/official/default}
+    if [[ $place != "$style" || $place == bitnami || $place == "${IMAGE_STYLE:-$place}" ]]; then return; fi
+    if ! is_mounted "${named_dir:-$data_dir}" && ! has_data "${named_dir:-$data_dir}"; then
+        fail 3 "this image has no volume at $data_dir, so it would miss the data of an earlier container;" \
+            "use the $tag tag of the image, or mount a volume there"
     fi
 }
 
