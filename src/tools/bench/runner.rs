@@ -256,8 +256,8 @@ impl<'a> Runner<'a> {
         }
         if created.roots.last() != Some(&self.layout.root) && !args.reuse {
             return Err(Failure::Run(format!(
-                "{root} already exists, perhaps from an aborted run: use it with --reuse, choose another path \
-                 with --root, or remove it with `zoo-server shell deleteall {root}`",
+                "{root} already exists, and may hold an application's data: choose another path with --root. If an \
+                 aborted run has left it, add --reuse, which overwrites znodes below it",
                 root = self.layout.root
             )));
         }

@@ -120,8 +120,8 @@ impl ArchiveError {
     pub const fn advice(&self) -> &'static str {
         match self {
             Self::Store(_) => {
-                "check the address, that the store can be reached, and that this user may use it; if it is full, see \
-                 `zoo-server backup prune --help`"
+                "check the address, that the store can be reached, and that this user may use it; if it is full, \
+                 `zoo-server backup prune` deletes old backups"
             }
             Self::Source(_) => "check the data folder with `zoo-server log verify` and `zoo-server snapshot verify`",
             Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",

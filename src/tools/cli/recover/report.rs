@@ -69,6 +69,7 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
         ),
         None => ("standalone with this data,", String::new()),
     };
+    text += "--accept gives up every write that only the lost servers have.\n";
     let _ = writeln!(text, "To continue {how} run:\n  {}{list} --accept {last}{flag}", command(args));
     text
 }
