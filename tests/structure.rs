@@ -192,16 +192,8 @@ fn replica_state_is_private() {
 /// `os::fs::files` replaces whole files for `cli` and `config`: certificates, saved subtrees, and the lists of members.
 #[test]
 fn the_command_line_and_the_configuration_neither_rename_nor_sync() {
-    const CALLS: [&str; 8] = [
-        "rename(",
-        "os::fs::exchange",
-        "sync_all(",
-        "sync_data(",
-        "sync_parent(",
-        "NewFile",
-        "create_empty(",
-        "DataDisk::open(",
-    ];
+    const CALLS: [&str; 7] =
+        ["rename(", "sync_all(", "sync_data(", "sync_parent(", "NewFile", "create_empty(", "DataDisk::open("];
     let mut found = Vec::new();
     for (module, text) in sources() {
         if ["cli", "shell", "bench", "common", "config"].contains(&module[0].as_str())

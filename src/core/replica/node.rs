@@ -379,6 +379,13 @@ impl Replica {
         }
     }
 
+    /// Ends [`EnsembleOptions::awaits_data`], as a restart without it would.
+    pub fn stop_awaiting_data(&mut self) {
+        if let Mode::Member(member) = &mut self.mode {
+            member.stop_awaiting_data();
+        }
+    }
+
     /// Frees a part of the tree's old versions, usually within a millisecond. Returns true if no work remains.
     pub fn reclaim(&mut self) -> bool {
         const NODES: usize = 4096;

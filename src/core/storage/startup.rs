@@ -20,11 +20,19 @@ use super::snapshot::format::{installed_zxid, snapshot_zxid};
 /// The empty file beside the snapshots which says that a log must exist, possibly in another folder.
 pub const HAS_LOG: &str = "has-log";
 
-/// Whether a folder with these file `names` has data, in this server's format or in Apache's. Lock files and the files
-/// of other programs are no data.
+/// The file in `version-2` which says that the data is in `zoo-1`. Every Apache release takes it for its newest log file,
+/// and refuses to start. Because of the final dot, which Java's `split` drops, this server takes it for no log.
+pub const GUARD: &str = "log.7fffffffffffffff.";
+
+/// Whether the file with this name is data, in this server's format or in Apache's. Lock files and the files of other
+/// programs are no data.
+pub fn is_data(name: &str) -> bool {
+    name.starts_with("log.") && name != GUARD || name.starts_with("snapshot.") || is_epoch_file(name) || name == HAS_LOG
+}
+
+/// Whether a folder with these file `names` has [data](is_data).
 pub fn has_data(names: &[String]) -> bool {
-    let is_data = |name: &str| name.starts_with("log.") || name.starts_with("snapshot.") || is_epoch_file(name);
-    names.iter().any(|name| is_data(name) || name == HAS_LOG)
+    names.iter().any(|name| is_data(name))
 }
 
 /// What is in a data directory.
@@ -44,8 +52,23 @@ pub struct Survey {
     pub epochs: Option<Epochs>,
     /// Apache's folder.
     pub apache: Apache,
-    /// Whether the archive has a history and this server has none. `None` until [`Step::AskArchive`].
-    pub lacks_archived: Option<bool>,
+    /// Whether a `version-2` has the [`GUARD`].
+    pub has_guard: bool,
+    /// The markers of the guards that someone has removed. That is how Apache's server is reset.
+    pub orphaned_markers: Vec<PathBuf>,
+    /// `None` until [`Step::FindTrace`].
+    pub trace: Option<Trace>,
+}
+
+/// What shows that an empty server has lost its data.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Trace {
+    /// Nothing, or the server is not empty.
+    None,
+    /// The [`GUARD`]. Someone may have put a copy of `version-2` back, or has removed `zoo-1`.
+    Guard,
+    /// The archive has a history, or may have one.
+    Archive,
 }
 
 /// What is known about Apache's folder.
@@ -73,6 +96,8 @@ pub struct Comparison {
     pub own: Option<OwnEnd>,
     /// Whether this server has used its own folder since the last import or export.
     pub is_outdated: bool,
+    /// Whether the [`GUARD`] lies beside Apache's files. They may then be from before the migration, in an old copy.
+    pub is_guarded: bool,
     /// The name of Apache's newest snapshot, if it is a backup that no log continues.
     pub lone_file: Option<String>,
 }
@@ -80,7 +105,7 @@ pub struct Comparison {
 impl Comparison {
     /// Whether this server's folder was in use and is now empty.
     pub fn has_lost_own(&self) -> bool {
-        self.own.is_none() && self.is_outdated
+        self.own.is_none() && (self.is_outdated || self.is_guarded)
     }
 
     /// Whether Apache's data replaces this server's, unless the operator has chosen.
@@ -88,8 +113,10 @@ impl Comparison {
     /// # Errors
     /// If only the operator can choose.
     pub fn needs_import(&self, role: Role) -> Result<bool, Refusal> {
-        // A member just does not vote until it has caught up. But a restored backup would make it vote.
-        let needs_consent = self.has_lost_own() && (role == Role::Standalone || self.lone_file.is_some());
+        // A member just does not vote until it has caught up. But a restored backup would make it vote, and all
+        // members may have got the same old copy.
+        let is_copy = self.lone_file.is_some() || self.is_guarded;
+        let needs_consent = self.has_lost_own() && (role == Role::Standalone || is_copy);
         match self.decision {
             Decision::Own | Decision::OwnInDoubt => Ok(false),
             Decision::Apache if needs_consent => Err(Refusal::OwnLost),
@@ -135,8 +162,8 @@ pub enum Step {
     Compare,
     /// Imports Apache's folder.
     Import,
-    /// Finds out whether the archive has a history that this server lacks.
-    AskArchive,
+    /// Finds out whether this server is empty, although there was data.
+    FindTrace,
     /// Notes that Apache's folder is outdated from now on.
     KeepOwn,
     /// Removes the record of an operation that has nothing left to do.
@@ -154,7 +181,7 @@ pub enum Standing {
     Saved,
     /// It votes with whatever data it has, because of `initialize`.
     Vouched,
-    /// It is empty, but the archive is not. So it helps to elect only a leader that has data.
+    /// It is empty, but there is a [`Trace`] of data. So it helps to elect only a leader that has data.
     AwaitsData,
 }
 
@@ -184,6 +211,12 @@ pub enum Refusal {
     /// The server would serve an empty tree.
     #[error("this server has no data, but its archive has")]
     EmptyBesideArchive,
+    /// The server would serve an empty tree.
+    #[error("zoo-1 has no data, but version-2 says that the data is there; a copy of version-2 does not contain it")]
+    EmptyBesideGuard,
+    /// The operator may expect an empty tree, or may only have tidied up. The paths are the guards' markers.
+    #[error("version-2 was removed or emptied, but this server's data is in zoo-1")]
+    Reset(Vec<PathBuf>),
     /// The server would fall back to old data.
     #[error("zoo-1 was in use but is now empty, and version-2 is outdated")]
     OwnLost,
@@ -222,6 +255,17 @@ impl Survey {
 
     fn has(&self, name: &str) -> bool {
         self.snapshot_files.iter().any(|other| other == name)
+    }
+
+    fn shows_history(&self) -> bool {
+        self.has_snapshot() || self.has(HAS_LOG)
+    }
+
+    /// # Errors
+    /// If someone has removed a guard, but not the data.
+    pub fn check_not_reset(&self) -> Result<(), Refusal> {
+        let is_reset = self.shows_history() && !self.is_log_lost() && !self.orphaned_markers.is_empty();
+        if is_reset { Err(Refusal::Reset(self.orphaned_markers.clone())) } else { Ok(()) }
     }
 
     /// Whether the transaction log has disappeared. For example, an unmounted `dataLogDir` looks like an empty folder.
@@ -281,6 +325,7 @@ fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
     if policy.role == Role::Standalone && survey.belongs_to_ensemble() {
         return Err(Refusal::MemberData);
     }
+    survey.check_not_reset()?;
     let is_log_lost = survey.is_log_lost();
     let standing = if survey.has_initialize {
         // At first, the file only accepts the loss of a log. The member must already wait for a leader with those writes.
@@ -288,12 +333,13 @@ fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
         if is_log_lost && !has_waited { Standing::Saved } else { Standing::Vouched }
     } else if policy.role != Role::Standalone && !policy.may_start_empty && !survey.has_usable_data() {
         return Err(Refusal::Empty);
-    } else if policy.has_archive && !survey.has_snapshot() && !survey.has(HAS_LOG) {
-        match (survey.lacks_archived, policy.role) {
-            (None, _) => return Ok(vec![Step::AskArchive]),
-            (Some(true), Role::Standalone | Role::OnlyVoter) => return Err(Refusal::EmptyBesideArchive),
-            (Some(true), Role::Member) => Standing::AwaitsData,
-            (Some(false), _) => Standing::Saved,
+    } else if (policy.has_archive || survey.has_guard) && !survey.shows_history() {
+        match (survey.trace, policy.role) {
+            (None, _) => return Ok(vec![Step::FindTrace]),
+            (Some(Trace::None), _) => Standing::Saved,
+            (Some(_), Role::Member) => Standing::AwaitsData,
+            (Some(Trace::Guard), _) => return Err(Refusal::EmptyBesideGuard),
+            (Some(Trace::Archive), _) => return Err(Refusal::EmptyBesideArchive),
         }
     } else {
         Standing::Saved

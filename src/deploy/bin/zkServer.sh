@@ -62,7 +62,8 @@ has_ended() {
 start() {
     local pid
     [[ -n $data_dir ]] || fail "$ZOOCFG does not set dataDir"
-    [[ -d $data_dir || -z $ZOO_DATADIR_AUTOCREATE_DISABLE ]] || fail "$data_dir is missing; mount or create it"
+    [[ -d $data_dir/version-2 || -d $data_dir/zoo-1 || -z $ZOO_DATADIR_AUTOCREATE_DISABLE ]] ||
+        fail "$data_dir/version-2 is missing; mount the volume, or create that folder for a new server"
     echo -n "Starting zookeeper ... "
     if pid=$(running_pid); then
         echo "already running as process $pid."

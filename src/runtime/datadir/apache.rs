@@ -1,9 +1,6 @@
 //! Compares this server's data with Apache's folder `version-2`; `storage::apache::import_record` has the rules. No backup that
 //! an operator puts into that folder is ignored in silence.
 
-use std::fs;
-use std::path::Path;
-
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::folder::{self, ReadError};
@@ -15,6 +12,7 @@ use zoo_core::storage::startup::{Comparison, Refusal};
 use zoo_core::storage::timeline::FileSummary;
 
 use super::error::Error;
+use super::guard::ApacheFolder;
 use super::layout::{APACHE_FOLDER, FOLDER, USED, names};
 use super::lock::{DataDir, Locked};
 use crate::os::fs::files;
@@ -32,22 +30,26 @@ impl Locked<'_> {
         let dir = self.dir;
         let Some(apache) = dir.apache_summary()? else { return Ok(None) };
         let (survey, is_outdated) = (dir.survey()?, dir.layout.beside(USED).exists());
+        let is_guarded = survey.has_guard;
+        // A start has emptied the folder, so these files are new, even if they equal the imported ones.
+        let is_refilled = !is_outdated && dir.layout.guarded().iter().any(ApacheFolder::is_marked);
         let disk = &mut *self.open_folder()?.disk;
         let origin = import_record::read(disk)?;
         if origin.is_none() && dir.has_lost_data_dir() {
             return Ok(None);
         }
         let is_noted = origin.is_some_and(|origin| origin.apache == apache);
-        if is_noted && !wants_end && survey.has_data() {
-            return Ok(Some(Comparison { decision: Decision::Own, apache, own: None, is_outdated, lone_file: None }));
+        if is_noted && !is_refilled && !wants_end && survey.has_data() {
+            let decision = Decision::Own;
+            return Ok(Some(Comparison { decision, apache, own: None, is_outdated, is_guarded, lone_file: None }));
         }
         let (found, time) = dir.read_own(disk)?;
         let (zxid, time_ms) = (found.log.tail.end.zxid, time.map(|time| time.0));
         let own =
             (found.snapshot.is_some() || zxid > Zxid::ZERO).then_some(OwnEnd { zxid, epochs: found.epochs, time_ms });
         let is_member = dir.recovery.is_member;
-        let has_backup =
-            own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, origin.as_ref(), ours, is_outdated));
+        let known = origin.as_ref().filter(|_| !is_refilled);
+        let has_backup = own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, known, ours, is_outdated));
         // An import that was cut short and then interrupted has left data that differs from Apache's.
         let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
         let decision = match import_record::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
@@ -58,7 +60,7 @@ impl Locked<'_> {
         if let (Some(own), Decision::Own | Decision::OwnInDoubt, false) = (&own, decision, is_noted) {
             import_record::keep_own(disk, apache, own, is_member, decision == Decision::OwnInDoubt)?;
         }
-        Ok(Some(Comparison { decision, apache, own, is_outdated, lone_file: dir.lone_file(&apache) }))
+        Ok(Some(Comparison { decision, apache, own, is_outdated, is_guarded, lone_file: dir.lone_file(&apache) }))
     }
 
     /// Checks that the next start would use this server's own data.
@@ -82,6 +84,7 @@ impl DataDir {
     /// If it would not.
     pub fn check_is_current(&self) -> Result<(), Error> {
         self.check_finished(|_| false)?;
+        self.survey()?.check_not_reset()?;
         if self.apache_summary()?.is_none() { Ok(()) } else { self.lock()?.check_own_is_newest() }
     }
 
@@ -132,7 +135,7 @@ impl DataDir {
     pub(super) fn keep_using_own(&self, decision: Decision) {
         self.mark_used();
         if decision != Decision::OwnInDoubt {
-            return self.warn_if_copied_again();
+            return;
         }
         tracing::warn!(
             target: "import",
@@ -152,24 +155,6 @@ impl DataDir {
                 file = %file.display(), %error,
                 "cannot create the file that marks Apache's data as outdated; if {FOLDER} is ever lost, this server may \
                  import old data from {APACHE_FOLDER}. Fix the error before the next restart"
-            );
-        }
-    }
-
-    /// Warns if a snapshot was written after the last import, although it has the content that was imported then. Only its
-    /// time shows that. A copy of the whole `dataDir` can look the same, so this is no reason to refuse the start.
-    fn warn_if_copied_again(&self) {
-        // tar and rsync keep the time of the last change, but not that of the creation.
-        let modified = |path: &Path| fs::metadata(path).ok().and_then(|it| it.modified().ok().max(it.created().ok()));
-        let Some(noted) = modified(&self.layout.snapshots.join(import_record::NAME)) else { return };
-        let entries = fs::read_dir(self.layout.beside(APACHE_FOLDER)).into_iter().flatten().flatten();
-        let mut snapshots = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("snapshot."));
-        if let Some(newer) = snapshots.find(|entry| modified(&entry.path()) > Some(noted)) {
-            tracing::warn!(
-                target: "import",
-                file = %newer.path().display(),
-                "ignoring a snapshot in {APACHE_FOLDER} that was copied there after the import, because {FOLDER} has newer \
-                 data. To go back to it, stop the server and run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`"
             );
         }
     }

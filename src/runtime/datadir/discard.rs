@@ -1,4 +1,4 @@
-//! Sets a member's data aside, so that it takes the leader's data.
+//! Sets a server's data aside. A member then takes the leader's data.
 //!
 //! A start that finds the record completes the work. So the server never runs on a part of its old data, and an operator
 //! who cannot keep the server stopped can create the file `discard` instead.
@@ -31,6 +31,7 @@ impl Locked<'_> {
             _ => joins,
         };
         record::save(layout, Intent::Discard { joins }, None)?;
+        layout.unguard()?;
         // The next start would import `version-2`, install a staged restore, or vote at once because of `initialize`.
         let records = record::find(layout)?.into_iter();
         let staged = records.filter(|(_, it)| matches!(it, Intent::Restore(Stage::Staged(_) | Stage::Copied(_))));

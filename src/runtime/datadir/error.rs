@@ -36,9 +36,15 @@ pub enum Error {
         /// The system's error.
         source: io::Error,
     },
-    /// `dataDir` or `dataLogDir` is missing.
+    /// Neither this `version-2` nor the `zoo-1` beside it exists, as on a mount point without its volume.
     #[error("{}: is not a folder, and is not created because zookeeper.datadir.autocreate=false", .0.display())]
     NoFolder(PathBuf),
+    /// The operator keeps this `version-2` on a volume, and would lose the `zoo-1` beside it.
+    #[error("{}: is a volume, but this server would keep its data beside it, in zoo-1", .0.display())]
+    BesideVolume(PathBuf),
+    /// The thread that asks the store cannot be started.
+    #[error("cannot ask zoo.backup.store whether it has an archive: {0}")]
+    Inquiry(io::Error),
     /// The operation needs this server's data.
     #[error("zoo-1 has no data")]
     NoData,

@@ -1,22 +1,25 @@
-//! Exports this server's data in Apache's format, and replaces Apache's folder `version-2`. The old folder is renamed,
-//! and never deleted.
+//! Exports this server's data in Apache's format, into the folder `version-2`. Files that are there move aside, and are
+//! never deleted. The guard stays until the end, so Apache does not start on a part of the export.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, symlink};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::export::{Exported, Imported, Target, export};
-use zoo_core::storage::apache::import_record::{self, Origin};
+use zoo_core::storage::apache::import_record::{self, FolderSummary, Origin};
+use zoo_core::storage::disk::Disk;
+use zoo_core::storage::recovery;
 
 use super::error::{Error, cannot_be};
-use super::layout::{APACHE_FOLDER, FOLDER, USED, free_name, restrict_like};
+use super::guard::ApacheFolder;
+use super::layout::{APACHE_FOLDER, FOLDER, USED, restrict_like};
 use super::load::progress_log;
 use super::lock::DataDir;
 use super::record;
-use crate::os::fs::exchange::exchange;
-use crate::os::fs::{files, owner};
+use crate::os::fs::owner;
+use crate::os::fs::read_only::ReadOnlyFolder;
 
 impl DataDir {
     /// Exports the data, and records that in the `origin` file.
@@ -27,85 +30,80 @@ impl DataDir {
         let locked = self.lock_data(|_| false)?;
         locked.check_own_is_newest()?;
         let disk = &mut *locked.open_folder()?.disk;
-        let ([data_dir, data_log_dir], [place, _]) = (self.layout.parents(), self.layout.apache());
-        let mut files = NewFolders::make(data_dir, data_log_dir).map_err(cannot_be("replaced", &place))?;
-        let [mut snapshots, mut logs] = self.apache_folders();
-        let imported = Some(Imported { snapshots: &mut snapshots, logs: &mut logs });
-        let exported = export(disk, &self.recovery, imported, &mut files, &mut progress_log()).map_err(Error::from);
-        let placed = exported
-            .and_then(|it| put_in_place(&files.folders, it.zxid).map(|()| it).map_err(cannot_be("replaced", &place)));
-        let exported = placed.inspect_err(|_| files.remove())?;
-        if let Some(apache) = self.apache_summary()? {
-            import_record::save(disk, &Origin { apache, own: exported.zxid })?;
-        }
-        // This marker says that Apache's folder is outdated. The export has just brought that folder up to date.
-        record::remove_marker(&self.layout.beside(USED))?;
+        self.layout.guarded().iter().try_for_each(ApacheFolder::create)?;
+        let mut files = NewFolders::make(self.layout.guarded())?;
+        let exported = self.write(disk, &mut files).inspect_err(|_| files.remove())?;
+        self.put_in_place(disk, &files, exported.zxid).inspect_err(|_| files.remove())?;
         Ok(exported)
+    }
+
+    fn write(&self, disk: &mut dyn Disk, files: &mut NewFolders) -> Result<Exported, Error> {
+        // The export reports a damaged log.
+        let last = recovery::read_end(disk).map_or(Zxid::ZERO, |(last, _)| last);
+        let [snapshots, logs] = self.layout.apache().map(|path| ApacheFolder { path });
+        let mut logs = ReadOnlyFolder::optional(&logs.imported(last)?);
+        let mut snapshots = ReadOnlyFolder::optional(&snapshots.imported(last)?);
+        let imported = Some(Imported { snapshots: &mut snapshots, logs: &mut logs });
+        let exported = export(disk, &self.recovery, imported, files, &mut progress_log())?;
+        for (_, new) in &files.folders {
+            let synced =
+                fs::read_dir(new).and_then(|mut all| all.try_for_each(|it| File::open(it?.path())?.sync_all()));
+            synced.map_err(cannot_be("synced", new))?;
+        }
+        Ok(exported)
+    }
+
+    /// The `origin` file describes the new files before they move, so a part of them looks purged after a crash.
+    fn put_in_place(&self, disk: &mut dyn Disk, files: &NewFolders, last: Zxid) -> Result<(), Error> {
+        files.folders.iter().try_for_each(|(folder, _)| folder.guard(last))?;
+        self.mark_used();
+        files.folders.iter().try_for_each(|(folder, _)| folder.clear(last).map(drop))?;
+        let [mut snapshots, mut logs] = [files.snapshots(), files.logs()].map(ReadOnlyFolder::new);
+        if let Some(apache) = FolderSummary::of(&mut snapshots, &mut logs)? {
+            import_record::save(disk, &Origin { apache, own: last })?;
+        }
+        files.folders.iter().rev().try_for_each(|(folder, new)| folder.fill_from(new))?;
+        self.layout.unguard()?;
+        record::remove_marker(&self.layout.beside(USED))
     }
 }
 
 /// The temporary folders in which an export is built.
 struct NewFolders {
-    /// One folder for the snapshots and one for the log, or a single folder for both.
-    folders: Vec<PathBuf>,
+    /// Each `version-2` with its temporary folder: one for the log and one for the snapshots, or a single one for both.
+    folders: Vec<(ApacheFolder, PathBuf)>,
 }
 
 impl NewFolders {
-    fn make(data_dir: &Path, data_log_dir: &Path) -> io::Result<Self> {
-        // Resolve symbolic links, so that two paths to the same folder count as one.
-        let mut folders = vec![data_dir.canonicalize()?, data_log_dir.canonicalize()?];
-        folders.dedup();
-        for folder in &mut folders {
-            folder.push(format!(".incomplete.{APACHE_FOLDER}.export"));
-            match fs::remove_dir_all(&folder) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => create_folder(folder)?,
-            }
-            for like in [FOLDER, APACHE_FOLDER] {
-                restrict_like(folder, &folder.with_file_name(like))?;
-            }
-        }
-        Ok(Self { folders })
+    fn make(folders: Vec<ApacheFolder>) -> Result<Self, Error> {
+        let make = |folder: ApacheFolder| {
+            let new = folder.nearby(&format!(".incomplete.{APACHE_FOLDER}.export"));
+            let made = match fs::remove_dir_all(&new) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
+                _ => owner::create_folders(&new),
+            };
+            let like = [FOLDER, APACHE_FOLDER].map(|name| folder.path.with_file_name(name));
+            made.and_then(|()| like.iter().try_for_each(|like| restrict_like(&new, like)))
+                .map_err(cannot_be("created", &new))?;
+            Ok((folder, new))
+        };
+        Ok(Self { folders: folders.into_iter().map(make).collect::<Result<_, Error>>()? })
     }
 
-    /// Deletes the new folders that have not been renamed to their final name.
+    fn logs(&self) -> &Path {
+        &self.folders[0].1
+    }
+
+    fn snapshots(&self) -> &Path {
+        &self.folders[self.folders.len() - 1].1
+    }
+
+    /// Deletes the new files that have not reached their place.
     fn remove(&self) {
-        for folder in &self.folders {
-            let _ = folder.canonicalize().and_then(fs::remove_dir_all);
-            let _ = fs::remove_file(folder);
+        for (_, new) in &self.folders {
+            let _ = fs::remove_dir_all(new);
         }
     }
-}
-
-/// Creates `folder` on the same device as its sibling `version-2`, which holds Apache's data. If `version-2` is a
-/// symbolic link, for example to another disk, `folder` also becomes a link. It points to a new directory next to the
-/// target of `version-2`.
-fn create_folder(folder: &Path) -> io::Result<()> {
-    let place = folder.with_file_name(APACHE_FOLDER);
-    if place.is_symlink() {
-        match create_sibling(&place) {
-            Ok(sibling) => return symlink(sibling, folder).map(|()| owner::hand_over(folder)),
-            Err(error) => tracing::warn!(
-                target: "import",
-                link = %place.display(), %error,
-                "cannot create the export folder next to the target of the {APACHE_FOLDER} symlink. The export will \
-                 replace the symlink with a regular folder. Check that the exported data is on the intended disk"
-            ),
-        }
-    }
-    owner::create_folder(folder)
-}
-
-/// Creates a new folder next to the one that the symlink `link` points to, and syncs the parent folder.
-fn create_sibling(link: &Path) -> io::Result<PathBuf> {
-    let target = link.canonicalize()?;
-    let parent = target.parent().unwrap_or(&target);
-    if fs::metadata(parent)?.dev() != fs::metadata(&target)?.dev() {
-        return Err(io::Error::other("the target is a mount point"));
-    }
-    let sibling = free_name(&parent.join(format!("{APACHE_FOLDER}.exported")));
-    owner::create_folder(&sibling)?;
-    files::sync_parent(&sibling).map(|()| sibling)
 }
 
 /// Creates a file that has no permissions beyond those of its folder.
@@ -118,41 +116,10 @@ fn create(folder: &Path, name: &str) -> io::Result<Box<dyn Write>> {
 
 impl Target for NewFolders {
     fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
-        create(&self.folders[0], name)
+        create(self.snapshots(), name)
     }
 
     fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
-        create(self.folders.last().expect("there is at least one directory"), name)
+        create(self.logs(), name)
     }
-}
-
-/// Syncs the new folders and renames them to `version-2`. The old folders are kept under another name.
-///
-/// Apache must not start from a partial export after a power cut. So if `dataLogDir` is a separate folder, this
-/// function moves the old snapshots away first, and moves the new snapshots into place last. A power cut between these
-/// two steps leaves a log without snapshots, and Apache refuses to start in that state.
-fn put_in_place(folders: &[PathBuf], last: Zxid) -> io::Result<()> {
-    for folder in folders {
-        fs::read_dir(folder)?.try_for_each(|entry| File::open(entry?.path())?.sync_all())?;
-        crate::os::fs::folder_sync::sync_folder(folder)?;
-    }
-    let old_name = format!("{APACHE_FOLDER}.until-{:x}", last.0);
-    let places: Vec<_> = folders.iter().map(|folder| folder.with_file_name(APACHE_FOLDER)).collect();
-    if folders.len() > 1 && places[0].exists() {
-        fs::rename(&places[0], free_name(&places[0].with_file_name(&old_name)))?;
-        files::sync_parent(&places[0])?;
-    }
-    for (folder, place) in folders.iter().zip(&places).rev() {
-        if place.exists() {
-            // Rename the new folder to `kept`, then swap it with `place`, so that the old data ends up at `kept`. A
-            // direct swap would leave the old data under the temporary name, which the next export deletes.
-            let kept = free_name(&place.with_file_name(&old_name));
-            fs::rename(folder, &kept)?;
-            exchange(&kept, place)?;
-        } else {
-            fs::rename(folder, place)?;
-        }
-        files::sync_parent(place)?;
-    }
-    Ok(())
 }

@@ -8,7 +8,7 @@ use zoo_core::storage::startup::HAS_LOG;
 use crate::os::fs::files;
 
 /// The file is created at the first durable write, and again whenever another program removes it.
-pub(crate) struct HasLogFile {
+pub(super) struct HasLogFile {
     path: PathBuf,
     state: State,
 }
@@ -23,20 +23,20 @@ enum State {
 }
 
 impl HasLogFile {
-    pub(crate) fn new(snapshot_folder: &Path) -> Self {
+    pub(super) fn new(snapshot_folder: &Path) -> Self {
         let path = snapshot_folder.join(HAS_LOG);
         let state = if path.exists() { State::Created } else { State::Unneeded };
         Self { path, state }
     }
 
     /// Call this before a write is reported as durable.
-    pub(crate) fn on_durable(&mut self) {
+    pub(super) fn on_durable(&mut self) {
         if self.state == State::Unneeded {
             self.create();
         }
     }
 
-    pub(crate) fn on_tick(&mut self) {
+    pub(super) fn on_tick(&mut self) {
         if self.state != State::Unneeded && !self.path.exists() {
             self.create();
         }

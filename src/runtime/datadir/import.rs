@@ -1,5 +1,5 @@
-//! Imports Apache's data, at a start or with `zoo-server import`. Apache's files stay as they are. This server's old
-//! data is renamed, and never deleted.
+//! Imports Apache's data, at a start or with `zoo-server import`. Apache's files stay in place until the
+//! server starts. This server's old data is renamed, and never deleted.
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::folder::{self, Damage, Found, ReadError};
@@ -101,6 +101,7 @@ impl DataDir {
                 let in_doubt = is_member && comparison.decision != Decision::Backup;
                 record::end(&self.layout)?;
                 import_record::keep_own(&mut *locked.open_folder()?.disk, comparison.apache, own, is_member, in_doubt)?;
+                self.mark_used();
                 Imported::Own
             }
             (Some(Preferred::Apache), _) if !(is_own && is_restored) => Imported::Apache,
@@ -197,7 +198,7 @@ impl Locked<'_> {
         self.install_import(Import { found: reading.found, epochs: reading.epochs, apache })?;
         dir.mark_used();
         record::end(&dir.layout)?;
-        tracing::info!(target: "import", "imported {APACHE_FOLDER} without modifying its files: {text}");
+        tracing::info!(target: "import", "imported {APACHE_FOLDER}: {text}");
         Ok(())
     }
 

@@ -19,8 +19,7 @@ pub const APACHE_FOLDER: &str = "version-2";
 /// Marker file that the operator creates to confirm that the server may start although its data is missing.
 pub const INITIALIZE: &str = "initialize";
 
-/// A marker file in `dataDir`. It exists if this server has written to `zoo-1` since the last import or export.
-/// Apache's `version-2` folder is then outdated.
+/// A marker file in `dataDir`. It says that the files in `version-2` are outdated, until a start has moved them aside.
 pub(super) const USED: &str = "zoo-1.used";
 
 /// The subfolder of `dir` that holds this server's files.
@@ -116,7 +115,7 @@ pub(super) fn restrict_like(folder: &Path, like: &Path) -> io::Result<()> {
     for entry in fs::read_dir(like)? {
         let entry = entry?;
         let name = entry.file_name();
-        if ["snapshot.", "log."].iter().any(|prefix| name.to_string_lossy().starts_with(prefix)) {
+        if name != startup::GUARD && ["snapshot.", "log."].iter().any(|it| name.to_string_lossy().starts_with(it)) {
             let mode = fs::metadata(entry.path())?.mode();
             denied |= GROUP_AND_OTHERS.iter().filter(|&class| mode & class & READ == 0).sum::<u32>();
         }

@@ -13,18 +13,19 @@ use zoo_core::storage::timeline::Limits;
 use zoo_core::storage::{engine, later, recovery, salvage};
 
 use super::error::{Error, cannot_be};
-use super::layout::{FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
+use super::layout::{APACHE_FOLDER, FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
 use super::record;
 use crate::os::executor::inbox::Doorbell;
 use crate::os::fs::disk::{self, DataDisk, FolderLock, LOCK_FILE};
 use crate::os::fs::faulty::{Fault, FaultyDisk};
+use crate::os::fs::mount::is_mount_point;
 use crate::os::fs::read_only::ReadOnlyFolder;
 use crate::os::fs::{files, owner};
 
 /// What a server does about missing folders and data. The defaults are Apache's.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// `datadir.autocreate`: whether a missing `dataDir` or `dataLogDir` is created.
+    /// `datadir.autocreate`: whether a server starts without `version-2` or `zoo-1` in `dataDir` or `dataLogDir`.
     pub creates_folders: bool,
     /// `db.autocreate`: whether a member may start without data.
     pub may_start_empty: bool,
@@ -79,9 +80,12 @@ impl DataDir {
     /// # Errors
     /// If another process uses them, they cannot be created, or a later release has written their files.
     pub fn lock(&self) -> Result<Locked<'_>, Error> {
-        if let Some(missing) = self.layout.parents().into_iter().find(|it| !self.rules.creates_folders && !it.is_dir())
-        {
-            return Err(Error::NoFolder(missing.to_owned()));
+        for (_, apache) in self.layout.own().into_iter().zip(self.layout.apache()).filter(|(own, _)| !own.is_dir()) {
+            if !self.rules.creates_folders && !apache.is_dir() {
+                return Err(Error::NoFolder(apache));
+            } else if is_mount_point(&apache) {
+                return Err(Error::BesideVolume(apache));
+            }
         }
         // Otherwise the reads below could hang on the same disk, without a message.
         self.layout.own().into_iter().for_each(FolderLock::wait_for_orphaned_writes);
@@ -122,6 +126,14 @@ impl DataDir {
         Ok(self.survey()?.belongs_to_ensemble())
     }
 
+    /// Whether someone has removed or emptied `version-2`, as for a reset, or the discard that follows has begun.
+    ///
+    /// # Errors
+    /// If `dataDir` cannot be read.
+    pub fn is_being_reset(&self) -> Result<bool, Error> {
+        Ok(!self.layout.orphaned_markers().is_empty() || matches!(self.intent()?, Some(Intent::Discard { .. })))
+    }
+
     /// The same directory, read with its epochs even if the configuration lists no members.
     #[must_use]
     pub const fn with_epochs(mut self) -> Self {
@@ -160,6 +172,9 @@ impl DataDir {
             has_initialize: layout.beside(INITIALIZE).exists(),
             // Recovery reports epochs that cannot be read.
             epochs: salvage::saved_epochs(&mut ReadOnlyFolder::new(&layout.snapshots)).ok().flatten(),
+            has_guard: layout.has_guard(),
+            // Files in their place are a backup, or Apache has run again. The comparison judges those.
+            orphaned_markers: if layout.has_apache_files() { Vec::new() } else { layout.orphaned_markers() },
             snapshot_files,
             log_files,
             ..Survey::default()
@@ -176,7 +191,8 @@ impl Locked<'_> {
         }
         // This includes the folders that were set aside. An embedded server's directory is the application's.
         for parent in self.dir.layout.parents().into_iter().filter(|_| !self.dir.layout.is_flat()) {
-            owner::hide(parent, |name| name.starts_with(FOLDER));
+            let is_set_aside = |name: &str| name.strip_prefix(APACHE_FOLDER).is_some_and(|rest| rest.starts_with('.'));
+            owner::hide(parent, |name| name.starts_with(FOLDER) || is_set_aside(name));
         }
         Ok(())
     }
@@ -221,7 +237,8 @@ impl Locked<'_> {
         let layout = &self.dir.layout;
         // An earlier build's record is inside the folder, and would move with it.
         record::save(layout, Intent::Import { replaces: Some(last), promise }, None)?;
-        // If this marker stayed, a start after an interrupted import would find no data, and report it as lost.
+        // If these stayed, a start after an interrupted import would find no data, and report it as lost.
+        layout.unguard()?;
         record::remove_marker(&layout.beside(USED))?;
         self.set_own_aside(&format!("until-{:x}", last.0), &mut |_, to| {
             tracing::info!(

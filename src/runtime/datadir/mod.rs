@@ -11,10 +11,12 @@
 //! | `start` | performs the plan of a start |
 //! | `load` | recovers or repairs the data |
 //! | `discard` | empties a member |
-//! | `apache`, `import`, `export` | compares with Apache's folder, imports it and replaces it |
+//! | `apache`, `import`, `export` | compares with Apache's folder, imports it and fills it |
 //! | `timeline`, `upload` | `backup restore`, `recover`, and the admin command `restore` |
 //! | [`archived`] | the timelines of the archive that belong to this data |
-//! | `has_log_file` | keeps the file that shows the loss of a log |
+//! | `guard` | keeps Apache's folder from looking like the data |
+//! | `inquiry` | asks the store of an empty server whether it has an archive |
+//! | `upkeep`, `has_log_file` | keep the guard, and the file that shows the loss of a log, while the server runs |
 //!
 //! [`Intent`]: zoo_core::storage::intent::Intent
 
@@ -23,18 +25,20 @@ pub mod archived;
 mod discard;
 mod error;
 mod export;
+mod guard;
 mod has_log_file;
 mod import;
+mod inquiry;
 mod layout;
 mod load;
 mod lock;
 mod record;
 mod start;
 mod timeline;
+mod upkeep;
 mod upload;
 
 pub use error::Error;
-pub(crate) use has_log_file::HasLogFile;
 pub use import::{Imported, Preferred, Reading};
 pub use layout::{APACHE_FOLDER, FOLDER, INITIALIZE, Layout, folder, has_data};
 pub(crate) use load::{Recovered, progress_log};
@@ -42,4 +46,5 @@ pub(crate) use lock::Folder;
 pub use lock::{DataDir, Locked, Rules};
 pub(crate) use start::Opened;
 pub use timeline::{Contents, RecoverRequest, Stopped};
+pub(crate) use upkeep::Upkeep;
 pub use upload::Finished;

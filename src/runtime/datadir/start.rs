@@ -1,33 +1,27 @@
 //! Performs the plan of a start.
 
-use std::sync::mpsc;
-use std::time::Duration;
-
 use zoo_core::ids::{Epoch, Zxid};
-use zoo_core::storage::archive::{self, ArchiveError};
 use zoo_core::storage::intent::Intent;
-use zoo_core::storage::startup::{self, Apache, Policy, Standing, Step, Survey};
+use zoo_core::storage::startup::{self, Apache, Policy, Role, Standing, Step, Survey, Trace};
 use zoo_core::storage::{recovery, salvage, timeline};
 
 use super::archived;
 use super::error::Error;
+use super::inquiry::{self, Answer, Inquiry};
 use super::layout::INITIALIZE;
 use super::load::Recovered;
 use super::lock::{Folder, Locked};
 use super::record;
+use super::upkeep::{Upkeep, warn_of_missing_data};
 use super::upload::Finished;
 use crate::os::clock;
-use crate::os::process::limits;
-
-/// How long an empty server waits for its store. One that is away must not prevent a first start.
-const ARCHIVE_TIME_MAX: Duration = Duration::from_secs(5);
-const ARCHIVE_PAUSE: Duration = Duration::from_millis(500);
 
 /// The data with which a server starts.
 pub(crate) struct Opened {
     pub(crate) folder: Folder,
     pub(crate) recovered: Recovered,
     pub(crate) standing: Standing,
+    pub(crate) upkeep: Upkeep,
     /// How a staged restore has ended, if there was one.
     pub(crate) restored: Option<Finished>,
 }
@@ -39,7 +33,7 @@ impl Locked<'_> {
         let dir = self.dir;
         let (may_start_empty, has_archive) = (dir.rules.may_start_empty, dir.archive.is_some());
         let policy = Policy { role: dir.role, may_start_empty, has_archive };
-        let (mut survey, mut restored) = (dir.survey()?, None);
+        let (mut survey, mut restored, mut inquiry) = (dir.survey()?, None, None);
         dir.warn_of_stray_files();
         loop {
             for step in startup::plan(&survey, &policy)? {
@@ -62,31 +56,40 @@ impl Locked<'_> {
                     }
                     (Step::KeepOwn, Apache::Found(comparison)) => dir.keep_using_own(comparison.decision),
                     (Step::Import | Step::KeepOwn, _) => unreachable!("these steps follow a comparison"),
-                    (Step::AskArchive, _) => survey.lacks_archived = Some(self.lacks_archived()?),
+                    (Step::FindTrace, _) => survey.trace = Some(self.find_trace(survey.has_guard, &mut inquiry)?),
                     (Step::EndIntent, _) => self.end_intent()?,
                     (Step::NoteLostLog, _) => self.note_lost_log()?,
-                    (Step::Load(standing), _) => return self.load(standing, survey.has_initialize, restored),
+                    (Step::Load(standing), _) => return self.load(standing, &survey, restored, inquiry),
                 }
             }
-            survey = Survey { apache: survey.apache, lacks_archived: survey.lacks_archived, ..dir.survey()? };
+            survey = Survey { apache: survey.apache, trace: survey.trace, ..dir.survey()? };
         }
     }
 
-    fn load(self, standing: Standing, has_initialize: bool, restored: Option<Finished>) -> Result<Opened, Error> {
-        let mut folder = self.open_folder()?;
+    fn load(
+        self,
+        standing: Standing,
+        survey: &Survey,
+        restored: Option<Finished>,
+        inquiry: Option<Inquiry>,
+    ) -> Result<Opened, Error> {
+        let (layout, mut folder) = (&self.dir.layout, self.open_folder()?);
+        // This start is no reset, so the next one must not take a missing guard for one.
+        layout.orphaned_markers().iter().try_for_each(|marker| record::remove_marker(marker))?;
         let recovered = self.dir.recover(&mut folder, standing)?;
         self.dir.remove_upload();
-        if has_initialize {
-            record::remove_marker(&self.dir.layout.beside(INITIALIZE))?;
+        let last = Some(recovered.tree.view().zxid()).filter(|last| *last > Zxid::ZERO);
+        if last.is_none() && standing == Standing::Vouched {
+            layout.unguard()?;
         }
-        if standing == Standing::AwaitsData {
-            tracing::warn!(
-                target: "storage",
-                "this member has no data, but its archive has; it serves only under a leader that has data. If no \
-                 member has any, see `zoo-server backup restore --help`"
-            );
+        if survey.has_initialize {
+            record::remove_marker(&layout.beside(INITIALIZE))?;
         }
-        Ok(Opened { folder, recovered, standing, restored })
+        if standing == Standing::AwaitsData && inquiry.is_none() {
+            warn_of_missing_data();
+        }
+        let upkeep = Upkeep::begin(layout, last, inquiry);
+        Ok(Opened { folder, recovered, standing, upkeep, restored })
     }
 
     /// The operator may have removed Apache's folder during an import. A member then still keeps its promise.
@@ -112,46 +115,35 @@ impl Locked<'_> {
         Ok(salvage::note_lost_log(&mut *self.open_folder()?.disk)?)
     }
 
-    /// Whether the archive has a history and this server has none. If the store gives no answer in time, that
-    /// depends on whether the server has ever archived.
-    fn lacks_archived(&self) -> Result<bool, Error> {
+    /// Finds out whether this server is empty although there was data. It waits for the store's answer, but a member only
+    /// for a moment, because the others may have the data. The member's inquiry is then left in `unanswered`.
+    fn find_trace(&self, has_guard: bool, unanswered: &mut Option<Inquiry>) -> Result<Trace, Error> {
         let end = recovery::read_end(&mut *self.open_folder()?.disk);
         let is_empty = end.is_ok_and(|(last, epochs)| last == Zxid::ZERO && epochs.current == Epoch(0));
-        let Some(store) = self.dir.archive.clone().filter(|_| is_empty) else { return Ok(false) };
-        let has_archived = !archived::timelines(&self.dir.layout.snapshots).is_empty();
-        let (sender, answer) = mpsc::sync_channel(0);
-        // If the thread cannot start, the sender is dropped, and there is no answer.
-        let _ = limits::spawn_thread(archived::THREAD_NAME, None, move || {
-            while sender.send(archive::timelines(&*store)).is_ok() {
-                std::thread::sleep(ARCHIVE_PAUSE);
-            }
-        });
-        let (deadline, mut error) = (clock::now() + ARCHIVE_TIME_MAX, "the store does not answer".to_owned());
-        while let Ok(answer) = answer.recv_timeout(deadline.since(clock::now())) {
-            match answer {
-                Ok(timelines) if !timelines.is_empty() => return Ok(true),
-                Err(ArchiveError::Later(_)) => return Ok(true),
-                Ok(_) | Err(ArchiveError::NoArchive(_)) => {
-                    if has_archived {
-                        tracing::warn!(
-                            target: "storage",
-                            "this server has archived data before, but now neither it nor its store has any; check that \
-                             dataDir and zoo.backup.store are mounted"
-                        );
-                    }
-                    return Ok(false);
+        if is_empty && has_guard {
+            return Ok(Trace::Guard);
+        }
+        let Some(store) = self.dir.archive.clone().filter(|_| is_empty) else { return Ok(Trace::None) };
+        let mut inquiry = Inquiry::begin(store, self.dir.layout.beside(INITIALIZE)).map_err(Error::Inquiry)?;
+        let deadline = clock::now() + inquiry::PATIENCE;
+        loop {
+            match inquiry.wait(inquiry::PAUSE) {
+                Some(Answer::HasArchive) => return Ok(Trace::Archive),
+                Some(Answer::HasNone) if !archived::timelines(&self.dir.layout.snapshots).is_empty() => {
+                    tracing::warn!(
+                        target: "storage",
+                        "this server has archived data before, but now neither it nor its store has any; check that \
+                         dataDir and zoo.backup.store are mounted"
+                    );
+                    return Ok(Trace::None);
                 }
-                Err(failure) => error = failure.to_string(),
+                Some(Answer::HasNone | Answer::Waived) => return Ok(Trace::None),
+                None if self.dir.role == Role::Member && clock::now() >= deadline => {
+                    *unanswered = Some(inquiry);
+                    return Ok(Trace::Archive);
+                }
+                None => {}
             }
         }
-        if has_archived {
-            tracing::warn!(target: "backup", error, "cannot read the store, assuming that it still has this server's archive");
-            return Ok(true);
-        }
-        tracing::warn!(
-            target: "storage",
-            error, "cannot tell whether the archive has data, starting with an empty tree; check zoo.backup.store"
-        );
-        Ok(false)
     }
 }

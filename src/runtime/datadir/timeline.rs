@@ -83,6 +83,8 @@ impl DataDir {
             Some(Stage::Begun(plan)) if plan.origin == origin => stopped.resume(plan)?,
             _ => None,
         };
+        // The operator has emptied the folders for this restore, and not for a reset.
+        self.layout.orphaned_markers().iter().try_for_each(|marker| record::remove_marker(marker))?;
         let first = resumed.map_or_else(|| stopped.begin(Intent::Restore, state), Ok)?;
         archived::note(&self.layout.snapshots, timeline_id).map_err(cannot_be("written", self.layout.parents()[0]))?;
         record::save(&self.layout, Intent::Restore(Stage::Done { source: origin.0, first }), None).map(|()| Ok(first))

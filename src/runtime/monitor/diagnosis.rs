@@ -67,9 +67,11 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
             Decision,
             START_OR_REPAIR,
         ),
-        _ if history.awaits_data => {
-            ("has no data, but its archive has, so it needs a leader with data".to_owned(), Decision, START_OR_RESTORE)
-        }
+        _ if history.awaits_data => (
+            "has no data, but its archive may have or its zoo-1 is lost, so it needs a leader with data".to_owned(),
+            Decision,
+            START_OR_RESTORE,
+        ),
         _ if history.has_wrong_tree => {
             ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
         }

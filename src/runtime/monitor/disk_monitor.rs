@@ -11,7 +11,7 @@
 //! The callers supply the time, so that the simulator can run this code.
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -43,6 +43,8 @@ pub struct DiskActivity {
     since: AtomicU64,
     /// When the last stalls were counted, newest first; 0 if there were fewer.
     stalls: [AtomicU64; STALLS],
+    /// Whether a file is missing without which the next start would fail.
+    is_start_blocked: AtomicBool,
     /// The file system that is closest to being full.
     space: Mutex<Option<Space>>,
     /// The state of the scrub, and when it was published.
@@ -53,6 +55,14 @@ impl DiskActivity {
     /// Records the start time of the current disk operation. Pass `None` when the disk is idle.
     pub fn set_busy_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
+    }
+
+    pub(crate) fn set_start_blocked(&self, is_blocked: bool) {
+        self.is_start_blocked.store(is_blocked, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_start_blocked(&self) -> bool {
+        self.is_start_blocked.load(Ordering::Relaxed)
     }
 
     /// Records a stall of the disk. Only the replica's thread may call this.

@@ -210,7 +210,9 @@ impl HealthMonitor {
                 learners.any(|learner| learner.is_synced && !learner.is_observer && learner.lag > LAG_MAX)
             }
             Warning::BackupLate => health.backup.as_ref().is_some_and(BackupStatus::is_late),
-            Warning::DataDamaged => health.scrub.is_some_and(|scrub| scrub.unrepaired > 0),
+            Warning::DataDamaged => {
+                self.disk.is_start_blocked() || health.scrub.is_some_and(|scrub| scrub.unrepaired > 0)
+            }
             Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
             Warning::SequenceHigh | Warning::ListLong => {
                 health.nearly_full.iter().any(|znode| znode.warning == *warning)

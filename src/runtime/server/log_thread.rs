@@ -17,7 +17,7 @@ use zoo_core::storage::recovery;
 use zoo_core::tree::Tree;
 
 use crate::admin::scrub::ScrubStatus;
-use crate::datadir::{HasLogFile, progress_log};
+use crate::datadir::{Upkeep, progress_log};
 use crate::os::clock;
 use crate::os::executor::inbox::{Receiver, Sender};
 use crate::os::process::allocator;
@@ -135,7 +135,12 @@ fn take(
         LogCommand::Core(Command::Tick) => {
             core.handle(Command::Tick);
             reporter.meet_archiver(core);
-            reporter.has_log_file.on_tick();
+            let is_reset = reporter.upkeep.on_tick(core.durable());
+            let lacks_files = config_store.is_some_and(|store| !store.restore_lost());
+            reporter.activity.set_start_blocked(is_reset || lacks_files);
+            if reporter.upkeep.may_begin_empty() {
+                reporter.send(LogMessage::MayBeginEmpty);
+            }
             allocator::release_if_due();
             reporter.space.on_tick(reporter.activity, clock::now());
         }
@@ -180,7 +185,7 @@ pub(super) struct Reporter<'a> {
     pub(super) to_replica: &'a Sender<ToReplicaInbox>,
     pub(super) slow: SlowOperations,
     pub(super) space: SpaceMonitor,
-    pub(super) has_log_file: HasLogFile,
+    pub(super) upkeep: Upkeep,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,
 }
@@ -224,8 +229,9 @@ impl Reporter<'_> {
                 // Only a leader that has every committed write sends a snapshot or records. So the damaged files may go.
                 Report::InstallFailed { .. } => core.give_up_damaged_files(),
                 Report::Space { full: true, .. } if core.durable() > Zxid::ZERO => core.give_up_damaged_files(),
+                Report::Installed { zxid } => self.upkeep.on_history(zxid),
                 Report::Durable { through, took } => {
-                    self.has_log_file.on_durable();
+                    self.upkeep.on_durable(through);
                     if let Some(span) = self.slow.written(took, through, clock::now) {
                         self.send(LogMessage::SlowDisk(span));
                     }

@@ -52,6 +52,8 @@ pub(super) enum LogMessage {
     Configured,
     /// The configurations could not be saved. The reason was logged.
     ConfigureFailed,
+    /// The store has no archive, or the operator accepts an empty tree. The member has waited for that.
+    MayBeginEmpty,
     /// A disk operation exceeded the warning threshold. The range holds its start and end times.
     SlowDisk(Range<Instant>),
     /// The disk failed. Pending records will never become durable.

@@ -26,7 +26,7 @@ use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
 use zoo_core::storage::startup::Standing;
 use zoo_core::zab::{History, HistoryOptions};
 
-use crate::datadir::{self, Finished, Folder, HasLogFile, Opened, Recovered};
+use crate::datadir::{self, Finished, Folder, Opened, Recovered, Upkeep};
 use crate::os::executor::backend::BackendError;
 use crate::os::executor::inbox::{self, Receiver, Sender};
 use crate::os::executor::{self, Alarm, JoinHandle, spawn_local};
@@ -333,6 +333,7 @@ impl Senders {
 struct LogParts {
     folder: Folder,
     core: LogCore,
+    upkeep: Upkeep,
     config_store: Option<Arc<dyn ConfigStore>>,
     inbox: Receiver<LogCommand>,
     activity: Arc<DiskActivity>,
@@ -340,17 +341,16 @@ struct LogParts {
 }
 
 fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
-    let LogParts { folder, core, config_store, mut inbox, activity, archiver } = parts;
+    let LogParts { folder, core, upkeep, config_store, mut inbox, activity, archiver } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, options.data_dir().recovery, options.sync_warning);
-    let has_log_file = HasLogFile::new(&options.snapshot_folder);
     let space = SpaceMonitor::new([options.log_folder.clone(), options.snapshot_folder.clone()]);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
         let slow = SlowOperations::new(sync_warning, &activity);
-        let reporter = Reporter { to_replica: &reports, slow, space, has_log_file, archiver, activity: &activity };
+        let reporter = Reporter { to_replica: &reports, slow, space, upkeep, archiver, activity: &activity };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
@@ -458,7 +458,7 @@ impl Server {
         options.fit_into(memory.limit());
         let data_dir = options.data_dir();
         let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
-        let Opened { folder, recovered, standing, restored } = locked.open()?;
+        let Opened { folder, recovered, standing, upkeep, restored } = locked.open()?;
         let Recovered { took, snapshot_took, log_took, transactions, .. } = recovered;
         let (recovery, refuses_direct) =
             (Recovery { took, snapshot_took, log_took, transactions }, folder.refuses_direct);
@@ -481,7 +481,7 @@ impl Server {
         let disk_activity = Arc::new(DiskActivity::default());
         let archiver = Exchange::new(&options, &replica);
         let (inbox, activity) = (inboxes.log, disk_activity.clone());
-        let log_parts = LogParts { folder, core, config_store, inbox, activity, archiver: archiver.clone() };
+        let log_parts = LogParts { folder, core, upkeep, config_store, inbox, activity, archiver: archiver.clone() };
         let (credentials, shards) = (options.credentials.clone(), options.cores.shards.len());
         let setup = Setup { credentials, id: options.server_id, shards, io: options.io, init_limit, lease };
         let health_monitor =

@@ -242,6 +242,9 @@ pub trait ConfigStore: fmt::Debug + Send + Sync {
     /// acknowledge the configuration. It leaves the quorum and retries, whereas Apache ZooKeeper continues despite the
     /// error.
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String>;
+
+    /// Writes the files again that the next start needs and another program has removed. Returns whether all are there.
+    fn restore_lost(&self) -> bool;
 }
 
 impl EnsembleOptions {

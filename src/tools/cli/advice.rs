@@ -28,6 +28,11 @@ use crate::http::{self, Interface};
 pub(super) const LATER: &str =
     "use the release that wrote it; nothing was changed. To downgrade, see \"Go back\" in the upgrade guide";
 
+/// The advice for [`Refusal::MemberData`].
+const STAY_OR_LEAVE: &str = "to stay in the ensemble, put the server.N lines back; an ensemble of one also needs \
+    standaloneEnabled=false. To continue standalone, or to use a copy of a member's data, run `zoo-server recover \
+    ZOO_CFG`, and then the command that it prints";
+
 /// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     match error {
@@ -53,7 +58,14 @@ pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
         Error::Storage(error) => {
             return Failure::new(EXIT_DATA, error, Some(&folders(config)), Some(&storage(error, config)));
         }
-        Error::Export(ExportError::Empty | ExportError::InDoubt | ExportError::Diverged | ExportError::Storage(_)) => {
+        Error::Export(ExportError::InDoubt) => (
+            Some(data_dir),
+            format!(
+                "let it follow a leader first. If the others have a leader, you can instead move {APACHE_FOLDER} away and \
+                 start Apache ZooKeeper, which then gets the leader's data"
+            ),
+        ),
+        Error::Export(ExportError::Empty | ExportError::Diverged | ExportError::Storage(_)) => {
             return Failure::new(EXIT_DATA, error, Some(&data_dir.display()), None);
         }
         Error::Export(_) => {
@@ -61,9 +73,24 @@ pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
         }
         Error::File { path, source, .. } => (Some(path), format!("{}; then try again", file_system(source))),
         Error::Upload(source) => (Some(data_dir), format!("{}; then try again", file_system(source))),
-        Error::NoFolder(path) => (Some(path), "mount or create it, or set another dataDir".into()),
+        Error::NoFolder(path) => (
+            Some(path),
+            "mount the volume, or correct dataDir and dataLogDir; for a new server, create this folder".into(),
+        ),
+        Error::BesideVolume(path) => (
+            Some(path),
+            format!(
+                "move the volume's files into a folder {APACHE_FOLDER} on it, and mount it one level higher. If that level is \
+                 persistent too, create the folder {} instead",
+                path.with_file_name(FOLDER).display()
+            ),
+        ),
+        Error::Inquiry(_) => return Failure::new(EXIT_FAILED, error, None, None),
         Error::NoData => (Some(data_dir), "check dataDir and dataLogDir, and that they are mounted".into()),
-        Error::NoApacheData => (Some(&apache), "check dataDir and dataLogDir".into()),
+        Error::NoApacheData => (
+            Some(&apache),
+            format!("check dataDir and dataLogDir; a start moves imported files to {APACHE_FOLDER}.until-ZXID"),
+        ),
         Error::NotEmpty(path) => {
             (Some(path), format!("stop the server, and {}; nothing was changed", how_to_empty(config)))
         }
@@ -99,14 +126,11 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
     let accept = format!("create the file {} and start again", initialize.display());
     let (place, advice) = match refusal {
         Refusal::Unfinished(intent) => (layout.beside(&intent.name()), how_to_finish(*intent).to_owned()),
-        Refusal::StandaloneDiscard(intent) => (layout.beside(&intent.name()), "remove the file".to_owned()),
-        Refusal::MemberData => (
-            data_dir,
-            "to stay in the ensemble, put the server.N lines back; an ensemble of one also needs standaloneEnabled=false. To \
-             continue standalone, or to use a copy of a member's data, run `zoo-server recover ZOO_CFG`, and then the \
-             command that it prints"
-                .to_owned(),
+        Refusal::StandaloneDiscard(intent) => (
+            layout.beside(&intent.name()),
+            "to keep the data, remove the file; to set it aside, run `zoo-server discard ZOO_CFG`".to_owned(),
         ),
+        Refusal::MemberData => (data_dir, STAY_OR_LEAVE.to_owned()),
         Refusal::Nested(path) => (
             path.clone(),
             format!("to use its data, let it replace the {FOLDER} around it; otherwise move it elsewhere"),
@@ -129,6 +153,21 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
                  with an empty tree, set another zoo.backup.store, or {accept}"
             ),
         ),
+        Refusal::EmptyBesideGuard => (
+            data_dir,
+            format!(
+                "mount {FOLDER} or put it back, or run `zoo-server backup restore STORE ZOO_CFG`. To start with an empty \
+                 tree, {accept}"
+            ),
+        ),
+        Refusal::Reset(markers) => (
+            data_dir,
+            format!(
+                "to start without data, run `zoo-server discard ZOO_CFG`, which sets {FOLDER} aside. To keep the data, \
+                 remove {}",
+                markers.iter().map(|marker| marker.display().to_string()).collect::<Vec<_>>().join(" and ")
+            ),
+        ),
         Refusal::OwnLost => (
             data_dir,
             format!(
@@ -144,7 +183,8 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
         Refusal::UnseenBackup(_) => (
             layout.beside(APACHE_FOLDER),
             format!(
-                "to restore the backup, run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`{}; to ignore it, run \
+                "to restore the backup, run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`{}, which sets the \
+                 present data aside; to ignore it, run \
                  `zoo-server import --use {FOLDER} ZOO_CFG`",
                 if config.quorum.is_some() { " on every member" } else { "" }
             ),

@@ -373,7 +373,7 @@ pub(super) struct RecoverArgs {
 
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-The data goes to version-2 in dataDir and dataLogDir. If there is such a folder, it is kept as version-2.until-ZXID.
+The data goes to version-2 in dataDir and dataLogDir. Apache's files that are there move to version-2.until-ZXID.
 
 Example:
   zoo-server export /etc/zookeeper/zoo.cfg")]
@@ -388,6 +388,8 @@ pub(super) struct ExportArgs {
 Use it on a member that has diverged, or whose data is corrupted. It deletes nothing: zoo-1, Apache's version-2 and a \
 staged restore get the suffix .discarded. The file myid and the member list stay. You can repeat the command.
 
+On a standalone server, it only completes a reset: remove version-2 first.
+
 If you cannot keep the server stopped, as in a pod, create the file `discard` in dataDir and restart the server.
 
 Example:
@@ -395,7 +397,7 @@ Example:
 
 Exit codes:
   0  success, also if there was nothing to move
-  2  invalid command line or configuration, or the server is standalone
+  2  invalid command line or configuration, or a standalone server's version-2 is still there
   3  the server is running, or its data cannot be moved")]
 pub(super) struct DiscardArgs {
     #[command(flatten)]

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use zoo_core::ids::Epoch;
-use zoo_runtime::datadir::{APACHE_FOLDER, DataDir, Error, FOLDER, Locked};
+use zoo_runtime::datadir::{APACHE_FOLDER, DataDir, Error, FOLDER, Locked, has_data};
 use zoo_runtime::os::fs::disk::OpenError;
 use zoo_runtime::os::net::listener::{BindError, HeldPort};
 use zoo_runtime::server::options::Options;
@@ -19,16 +19,19 @@ use crate::config::Config;
 
 pub(super) fn run(args: &DiscardArgs) -> ExitCode {
     ended(configured(&args.config).and_then(|(config, options)| {
-        let Some(ensemble) = &options.ensemble else {
+        let data_dir = options.data_dir();
+        if options.ensemble.is_none() && !data_dir.is_being_reset().map_err(|error| data_failed(&error, &config))? {
             let problem = "cannot discard the data of a standalone server, because no leader would send it again";
             let advice = format!("to start without data, move {FOLDER} and {APACHE_FOLDER} away by hand");
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&args.config.file.display()), Some(&advice)));
-        };
-        let data_dir = options.data_dir();
+        }
         let mut locked = lock(&data_dir, &config, &options)?;
         discard_and_print(&mut locked, &config, None)?;
         locked.vacate();
-        print_text(&next_steps(&ensemble.replica.zab, options.rules.may_start_empty));
+        print_text(&options.ensemble.as_ref().map_or_else(
+            || "\nThis server has no data now. Delete *.discarded* when you no longer need the old data.\n".to_owned(),
+            |ensemble| next_steps(&ensemble.replica.zab, options.rules.may_start_empty),
+        ));
         Ok(ExitCode::SUCCESS)
     }))
 }
@@ -43,7 +46,7 @@ pub(super) fn discard_and_print(locked: &mut Locked<'_>, config: &Config, joins:
     });
     discarded.map_err(|error| data_failed(&error, config))?;
     if count == 0 {
-        print_text("nothing to move: this member has no data\n");
+        print_text("nothing to move: this server has no data\n");
     }
     Ok(())
 }
@@ -65,7 +68,7 @@ fn next_steps(zab: &zoo_core::zab::Settings, may_start_empty: bool) -> String {
 pub(super) fn lock<'a>(data_dir: &'a DataDir, config: &Config, options: &Options) -> Result<Locked<'a>, Failure> {
     // Apache's server takes no lock, so only its client port shows that it runs.
     let addresses = [options.listen, options.secure_listen].into_iter().flatten();
-    for address in addresses.filter(|_| data_dir.layout.beside(APACHE_FOLDER).exists()) {
+    for address in addresses.filter(|_| has_data(&data_dir.layout.beside(APACHE_FOLDER))) {
         if let Err(BindError::InUse { .. }) = HeldPort::bind(address, 1) {
             return Err(is_running(&format!("its client port {address} is in use")));
         }

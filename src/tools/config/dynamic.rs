@@ -37,18 +37,28 @@
 //! acknowledged, either as committed or as proposed.
 //!
 //! A server needs the addresses in its own `server.N` line to start. The committed configuration lacks that line if the
-//! server has not joined yet, or was removed. A comment in the dynamic file then stores the line ([`NOT_A_MEMBER`]).
+//! server has not joined yet, or was removed. A note then stores the line ([`NOT_A_MEMBER`]).
+//!
+//! # Notes
+//!
+//! A file next to zoo.cfg has exactly the lines that Apache writes, so its notes are in a file of their own ([`notes`]).
+//! In `dataDir`, where Apache has no such files, they are comments.
+
+mod copies;
+mod notes;
 
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use zoo_core::quorum::{Member, Membership};
 use zoo_runtime::os::fs::files;
 use zoo_runtime::server::options::ConfigStore;
 
+use self::copies::Copies;
 use super::error::Location;
+use super::my_id::MY_ID;
 use super::properties::{self, escaped};
 use crate::text_file::{self, Charset};
 
@@ -74,11 +84,11 @@ impl ConfigFiles {
     }
 }
 
-/// Prefix of a comment in a dynamic file. The comment stores this server's own `server.N` line while this server is not
+/// Prefix of a note on a dynamic file. The note stores this server's own `server.N` line while this server is not
 /// in the configuration. The server still needs the addresses from that line at startup.
 const NOT_A_MEMBER: &str = "# not a member: ";
 
-/// Prefix of the comment lines in a dynamic file that hold a copy of zoo.cfg's member list, with its version. The copy
+/// Prefix of the notes on a dynamic file that hold a copy of zoo.cfg's member list, with its version. The copy
 /// is made when the dynamic file is written. At startup, it shows whether the operator has edited the list since.
 const IN_ZOO_CFG: &str = "# in zoo.cfg: ";
 
@@ -101,6 +111,8 @@ pub(super) struct DynamicFiles {
     in_link_target: Option<Membership>,
     /// The result of [`has_wildcard`] at startup.
     has_wildcard: bool,
+    /// The file that zoo.cfg named at startup.
+    named_file: Option<PathBuf>,
     saved: Mutex<Saved>,
 }
 
@@ -114,6 +126,7 @@ struct Saved {
     last_seen: Option<i64>,
     /// The members in zoo.cfg, or in the dynamic file that it names.
     in_zoo_cfg: Option<Membership>,
+    copies: Copies,
 }
 
 impl Saved {
@@ -162,12 +175,25 @@ pub(super) fn versions(static_file: &Path) -> Vec<(i64, PathBuf)> {
 
 /// The list that zoo.cfg had when this dynamic file was written. `None` if the file does not say, as with Apache's.
 pub(super) fn recorded_list(file: &Path) -> Option<Membership> {
-    let text = read(file).ok()?;
+    let text = read_with_notes(file)?;
     let lines: Vec<&str> = text.lines().filter_map(|line| line.strip_prefix(IN_ZOO_CFG)).collect();
     Membership::parse_text(&lines.join("\n")).ok().filter(|_| !lines.is_empty())
 }
 
-/// The content of a dynamic file: `text`, followed by the comments that [`recorded_list`] reads.
+fn read_with_notes(file: &Path) -> Option<String> {
+    Some(read(file).ok()? + &notes::current(file).and_then(|notes| read(&notes).ok()).unwrap_or_default())
+}
+
+/// Writes a file next to zoo.cfg. Each line of `notes` begins with a line break.
+fn write_with_notes(file: &Path, text: &str, notes: &[u8]) -> Result<(), String> {
+    let content = text_file::encode(text);
+    if !notes.is_empty() {
+        write(&notes::path(file, &content), notes)?;
+    }
+    write(file, &content).inspect(|()| notes::remove_outdated(file))
+}
+
+/// `text`, followed by the notes that [`recorded_list`] reads.
 fn with_list(text: &str, in_zoo_cfg: Option<&Membership>) -> Vec<u8> {
     let list = in_zoo_cfg.map(Membership::to_text).unwrap_or_default();
     text_file::encode(&list.lines().fold(text.to_owned(), |text, line| text + "\n" + IN_ZOO_CFG + line))
@@ -186,10 +212,10 @@ pub(super) fn record_list(in_data_dir: &Path, version: i64, in_zoo_cfg: &Members
     Ok(())
 }
 
-/// Returns the key and value of this server's own `server.N` line, if the dynamic file stores that line in a comment.
-/// The file has such a comment (`# not a member:`) only while this server is not part of the configuration.
+/// Returns the key and value of this server's own `server.N` line, if a note on the dynamic file stores that line.
+/// The file has such a note (`# not a member:`) only while this server is not part of the configuration.
 pub(super) fn own_line(file: &Path) -> Option<(String, String)> {
-    let text = read(file).ok()?;
+    let text = read_with_notes(file)?;
     let (key, value) = text.lines().find_map(|line| line.strip_prefix(NOT_A_MEMBER))?.split_once('=')?;
     Some((key.to_owned(), value.to_owned()))
 }
@@ -209,16 +235,52 @@ impl DynamicFiles {
         let static_file = files.path().map(Path::to_owned);
         let last_seen = last_seen.map(|last_seen| last_seen.version);
         let has_wildcard = has_wildcard(&own, in_zoo_cfg);
-        let saved = Saved { own, committed: committed.version, last_seen, in_zoo_cfg: in_zoo_cfg.cloned() };
+        let saved = Saved {
+            own,
+            committed: committed.version,
+            last_seen,
+            in_zoo_cfg: in_zoo_cfg.cloned(),
+            copies: Copies::default(),
+        };
         let in_data_dir = in_data_dir(data_dir, static_file.as_deref());
         let in_link_target =
             recorded_list(&committed_file(&in_data_dir, committed.version)).or_else(|| in_zoo_cfg.cloned());
-        Self { static_file, in_data_dir, in_link_target, has_wildcard, saved: Mutex::new(saved) }
+        Self { static_file, in_data_dir, in_link_target, has_wildcard, named_file: None, saved: Mutex::new(saved) }
+    }
+
+    /// Takes the copies for [`ConfigStore::restore_lost`]. zoo.cfg names `named_file`.
+    pub(super) fn with_copies(mut self, named_file: Option<PathBuf>) -> Self {
+        self.named_file = named_file;
+        self.take_copies(&mut self.saved());
+        self
+    }
+
+    fn saved(&self) -> MutexGuard<'_, Saved> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take_copies(&self, saved: &mut Saved) {
+        let places = || self.static_file.iter().chain([&self.in_data_dir]);
+        let committed = places().map(|place| committed_file(place, saved.committed));
+        let next = places().map(|place| next_file(place)).filter(|_| saved.last_seen.is_some());
+        // Once zoo.cfg names a later file, the operator may remove this one.
+        let is_replaced = self.static_file.iter().any(|place| committed_file(place, saved.committed).exists());
+        let files: Vec<_> = committed.chain(next).chain(self.named_file.clone().filter(|_| !is_replaced)).collect();
+        let notes: Vec<_> = files.iter().filter_map(|file| notes::current(file)).collect();
+        saved.copies.take(notes.into_iter().chain(files).chain([self.in_data_dir.with_file_name(MY_ID)]));
     }
 
     fn save_last_seen(&self, last_seen: &Membership, saved: &Saved) -> Result<(), String> {
-        let content = with_list(&lines_of(last_seen, true), saved.in_zoo_cfg.as_ref());
-        self.save_somewhere(|static_file, _| write(&next_file(static_file), &content)).map(drop)
+        let (text, list) = (lines_of(last_seen, true), saved.in_zoo_cfg.as_ref());
+        let save = |static_file: &Path, is_zoo_cfg| {
+            let file = next_file(static_file);
+            if is_zoo_cfg {
+                write_with_notes(&file, &text, &with_list("", list))
+            } else {
+                write(&file, &with_list(&text, list))
+            }
+        };
+        self.save_somewhere(save).map(drop)
     }
 
     /// Removes the file of the proposed configuration. A failure is only logged, because a leftover file does little
@@ -240,7 +302,7 @@ impl DynamicFiles {
                          the file manually"
                     );
                 }
-                _ => {}
+                _ => notes::remove_outdated(&file),
             }
         }
     }
@@ -248,17 +310,16 @@ impl DynamicFiles {
     fn save_committed(&self, membership: &Membership, saved: &mut Saved) -> Result<(), String> {
         let Saved { own, in_zoo_cfg, .. } = saved;
         let is_member = membership.members.get(&own.id).map(|member| own.clone_from(member)).is_some();
-        let mut text = lines_of(membership, false);
-        if !is_member {
-            text.push_str(&format!("\n{NOT_A_MEMBER}server.{}={}", own.id.0, own));
-        }
+        let note = if is_member { String::new() } else { format!("\n{NOT_A_MEMBER}server.{}={own}", own.id.0) };
+        let lines = lines_of(membership, false);
+        let text = format!("{lines}{note}");
         let dynamic = |static_file: &Path| committed_file(static_file, membership.version);
         let unchanged = self.save_somewhere(|static_file, is_zoo_cfg| {
             let file = dynamic(static_file);
             if !is_zoo_cfg {
                 return write(&file, &with_list(&text, in_zoo_cfg.as_ref()));
             }
-            write(&file, &text_file::encode(&text))?;
+            write_with_notes(&file, &lines, &text_file::encode(&note))?;
             point_to(static_file, &file, is_member.then_some(&*own), self.has_wildcard)
         })?;
         if unchanged.is_none() {
@@ -312,7 +373,7 @@ impl DynamicFiles {
 
 impl ConfigStore for DynamicFiles {
     fn save(&self, committed: &Membership, last_seen: Option<&Membership>) -> Result<(), String> {
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut saved = self.saved();
         // Save the proposed configuration (`last_seen`) before the committed one. If the server crashes between the two
         // writes, it then still knows both configurations when it restarts.
         let version = last_seen.map(|last_seen| last_seen.version);
@@ -340,7 +401,12 @@ impl ConfigStore for DynamicFiles {
             self.forget_last_seen();
             saved.last_seen = None;
         }
+        self.take_copies(&mut saved);
         Ok(())
+    }
+
+    fn restore_lost(&self) -> bool {
+        self.saved().copies.restore(write)
     }
 }
 

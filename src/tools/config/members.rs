@@ -34,6 +34,8 @@ pub(super) struct MemberLines {
     pub(super) in_zoo_cfg: Option<Membership>,
     /// The dynamic file that `committed` is from.
     file: Option<PathBuf>,
+    /// The dynamic file that zoo.cfg names.
+    pub(super) named_file: Option<PathBuf>,
     /// The base path of `file` if that is in `dataDir`. If so, the members in zoo.cfg are out of date.
     pub(super) in_data_dir: Option<PathBuf>,
     /// Whether any members are listed on the command line or in the environment.
@@ -78,7 +80,7 @@ const UNEDITED: &str = "the server uses the members in this file, because the li
 const EDITED: &str = "ignored, because this file was not saved with the member list that zoo.cfg has now";
 
 /// This server's own `server.N` entry. It normally comes from the committed configuration. If that configuration does
-/// not list this server, the entry comes from the proposed configuration or from a comment in the dynamic file.
+/// not list this server, the entry comes from the proposed configuration or from a note on the dynamic file.
 #[derive(Clone, Debug)]
 pub(super) struct Own {
     pub(super) member: Member,
@@ -102,7 +104,14 @@ impl MemberLines {
         let (committed, file) = of_zoo_cfg(settings, lines)?;
         // Ignore errors in the membership lines here. They are reported later, when the ensemble is parsed again.
         let in_zoo_cfg = ensemble::parse(&committed, true).ok().filter(|members| !members.members.is_empty());
-        let mut read = Self { committed, in_zoo_cfg: in_zoo_cfg.clone(), file, has_overrides, ..Self::default() };
+        let mut read = Self {
+            committed,
+            in_zoo_cfg: in_zoo_cfg.clone(),
+            named_file: file.clone(),
+            file,
+            has_overrides,
+            ..Self::default()
+        };
         let is_enabled = settings.boolean(RECONFIG)?;
         let Some(members) = in_zoo_cfg else { return Ok(read) };
         let list = OperatorList { members, is_seeds: read.file.as_deref().and_then(dynamic::own_line).is_some() };
@@ -138,7 +147,7 @@ impl MemberLines {
 
     /// This server's own `server.N` line. Normally it is in the committed configuration. While a reconfiguration is
     /// adding the server, only the proposed configuration has the line. Before the server is added and after it is
-    /// removed, the line is kept in a comment of the dynamic file.
+    /// removed, the line is kept in a note on the dynamic file.
     pub(super) fn own(&self, my_id: i64, multi_address: bool) -> Result<Option<Own>, ConfigError> {
         let key = format!("server.{my_id}");
         let find = |lines: &[MemberLine]| lines.iter().find(|line| line.key == key).cloned();

@@ -124,14 +124,15 @@ impl Config {
         let info = Arc::make_mut(&mut options.shard.info);
         (info.about.environment, info.started) = (environment, clock::now());
         if let Some((ensemble, quorum)) = options.ensemble.as_mut().zip(self.quorum.as_ref()) {
-            ensemble.config_store = Some(Arc::new(dynamic::DynamicFiles::new(
+            let files = dynamic::DynamicFiles::new(
                 &quorum.config_files,
                 &self.folders.data_dir,
                 quorum.own.clone(),
                 &quorum.ensemble,
                 quorum.last_seen.as_ref(),
                 quorum.in_zoo_cfg.as_ref(),
-            )));
+            );
+            ensemble.config_store = Some(Arc::new(files.with_copies(quorum.named_file.clone())));
         }
         options
     }

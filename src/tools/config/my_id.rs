@@ -6,10 +6,12 @@ use std::path::Path;
 use super::error::{ConfigError, ErrorKind, Location};
 use crate::text_file::{self, Charset};
 
+pub(super) const MY_ID: &str = "myid";
+
 /// Reads the server id from the first line of `myid`. Returns `None` if the file is missing, because a standalone
 /// server does not need it.
 pub(super) fn read_my_id(data_dir: &Path) -> Result<Option<i64>, ConfigError> {
-    let path = data_dir.join("myid");
+    let path = data_dir.join(MY_ID);
     let text = match text_file::read(&path, Charset::Utf8) {
         Ok(text) => text,
         // Treat these errors as a missing `myid`. If `dataDir` is not a folder, the start reports that later.

@@ -62,6 +62,8 @@ pub struct QuorumConfig {
     pub rules: ChangeRules,
     /// The files in which a reconfiguration saves the membership.
     pub config_files: ConfigFiles,
+    /// `dynamicConfigFile`.
+    pub named_file: Option<PathBuf>,
     /// The members that zoo.cfg lists, even if the server runs with a newer configuration from a dynamic file. The
     /// server records this list in the files that it saves, so that a later start can detect an edit.
     pub in_zoo_cfg: Option<Membership>,
@@ -122,7 +124,8 @@ pub(super) fn read(
     (options.shard.core.leader_serves, options.rules.may_start_empty) = (leader_serves, may_start_empty);
     let (config_files, in_zoo_cfg, in_data_dir) =
         (members.files(settings, file), members.in_zoo_cfg.clone(), members.in_data_dir.clone());
-    let quorum = QuorumConfig { ensemble, last_seen, own, rules, config_files, in_zoo_cfg, in_data_dir };
+    let named_file = members.named_file.clone();
+    let quorum = QuorumConfig { ensemble, last_seen, own, rules, config_files, named_file, in_zoo_cfg, in_data_dir };
     Ok(Participation { quorum: Some(quorum), own: line })
 }
 

@@ -28,7 +28,7 @@ pub(crate) fn flipped_bit() -> Apache {
 #[test]
 fn a_lost_folder_is_only_replaced_with_consent() {
     let (site, apache) = (Site::standalone("data"), Apache::through(6));
-    fs::remove_dir_all(site.put(&apache).ok("run").path("data/zoo-1")).expect("removed");
+    fs::remove_dir_all(site.put(&apache).ok("import").path("data/zoo-1")).expect("removed");
     site.refuses("run", "is outdated").refuses("import", "is outdated");
     assert_eq!(site.ok("import --use version-2").start(), apache.state);
     // After an export, version-2 is up to date.
@@ -39,7 +39,7 @@ fn a_lost_folder_is_only_replaced_with_consent() {
 #[test]
 fn a_member_with_a_lost_folder_neither_votes_nor_exports() {
     let (site, apache) = (Site::member("data"), Apache::through(6).with_epochs(2, 2));
-    fs::remove_dir_all(site.put(&apache).ok("run").path("data/zoo-1")).expect("removed");
+    fs::remove_dir_all(site.put(&apache).ok("import").path("data/zoo-1")).expect("removed");
     assert_eq!(site.start(), apache.state.with_epochs(2, 2, true));
     site.refuses("export", "may lack acknowledged writes");
 }
@@ -76,7 +76,7 @@ fn private_data_stays_private() {
         fs::set_permissions(site.put(&Apache::through(6)).path(private), PermissionsExt::from_mode(mode)).expect("set");
         site.ok("import").ok("export");
         let mode = |path| fs::metadata(site.path(path)).expect("it exists").mode() & 0o777;
-        assert_eq!(["data/zoo-1", "data/version-2", "data/version-2/log.6"].map(mode), [0o700, 0o700, 0o600]);
+        assert_eq!(["data/zoo-1", "data/version-2.until-6", "data/version-2/log.6"].map(mode), [0o700, 0o700, 0o600]);
     }
 }
 
@@ -87,8 +87,8 @@ fn an_export_stays_on_the_linked_device() {
     fs::rename(site.path("log/version-2"), site.path("fast/log")).expect("renamed");
     symlink("../fast/log", site.path("log/version-2")).expect("linked");
     site.ok("import").ok("export").ok("import --check");
-    assert!(site.path("log/version-2").is_symlink() && site.path("fast/version-2.exported/log.6").exists());
-    assert!(site.path("log/version-2.until-6/log.2").exists());
+    assert!(site.path("log/version-2").is_symlink() && site.path("fast/log/log.6").exists());
+    assert!(site.path("fast/log/version-2.until-6/log.2").exists());
 }
 
 #[test]
@@ -143,6 +143,7 @@ fn a_member_that_returns_to_older_data_does_not_vote() {
     let site = Site::member("data");
     site.put(&newer).ok("run").put(&older).refuses("run", "has a backup");
     assert_eq!(site.ok("import --use zoo-1").start(), newer.state);
+    site.put(&older).refuses("run", "has a backup");
     assert_eq!(site.ok("import --use version-2").start(), older.state.with_epochs(2, 2, true));
 }
 
@@ -156,7 +157,7 @@ fn a_member_in_doubt_stays_in_doubt_after_another_import() {
 /// A member that has nothing but its epoch files, as if it had lost its log before its first snapshot.
 fn member_without_its_log(apache: &Apache) -> Site {
     let site = Site::member("log");
-    site.put(apache).ok("run");
+    site.put(apache).ok("import");
     for folder in ["data/version-2", "log/version-2", "log/zoo-1"] {
         fs::remove_dir_all(site.path(folder)).expect("removed");
     }
@@ -211,8 +212,8 @@ fn a_truncation_point_must_be_before_the_corruption() {
     site.put(&flipped_bit()).refuses("import --check", "log.2").ok("import --check --cut-at 0x5");
     assert!(!site.path("data/zoo-1").exists(), "a check writes nothing");
     site.refuses("run", "--cut-at 0x5 ").refuses("import --cut-at 0x7", "log.2");
-    assert_eq!(site.ok("import --cut-at 0x5").start(), Apache::through(5).state);
-    site.refuses("import --cut-at 0x4", "--use version-2");
+    site.ok("import --cut-at 0x5").refuses("import --cut-at 0x4", "--use version-2");
+    assert_eq!(site.start(), Apache::through(5).state);
 }
 
 #[test]

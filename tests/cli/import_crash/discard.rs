@@ -12,7 +12,7 @@ use super::site::{Apache, Site};
 /// A member with data in `zoo-1` and in `version-2`.
 fn member(log_dir: &'static str) -> Site {
     let site = Site::member(log_dir);
-    site.put(&Apache::through(6).with_epochs(2, 2)).ok("run");
+    site.put(&Apache::through(6).with_epochs(2, 2)).ok("import");
     site
 }
 
@@ -93,7 +93,7 @@ fn the_marker_file_discards_the_data_at_the_next_start() {
 #[test]
 fn a_power_cut_leaves_all_data_or_none() {
     let site = member("log");
-    let (before, apache) = (site.start(), site.folders("version-2"));
+    let (before, apache) = (site.start(), site.folders("version-2.until-"));
     fs::write(site.path("data/initialize"), "").expect("written");
     after_each_cut("discard", &site, "discard", || {
         let state = site.start();
@@ -105,6 +105,6 @@ fn a_power_cut_leaves_all_data_or_none() {
             "an emptied member must not vote at once"
         );
         assert!(is_whole || is_empty, "{state:?}");
-        assert!(site.folders("version-2") == apache, "Apache's data is lost");
+        assert!(site.folders("version-2.until-") == apache, "Apache's data is lost");
     });
 }

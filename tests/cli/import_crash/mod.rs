@@ -3,6 +3,7 @@
 
 mod decisions;
 mod discard;
+mod guard;
 mod rerun;
 mod site;
 mod starts;
@@ -62,7 +63,7 @@ fn second_takeover_keeps_a_members_vote_and_accepted_epoch() {
 #[test]
 fn export_keeps_both_the_old_and_the_new_data() {
     let (site, apache) = (Site::standalone("log"), Apache::through(6));
-    let old = site.put(&apache).ok("run").folders("version-2");
+    let old = site.put(&apache).ok("import").folders("version-2");
     after_each_cut("export", &site, "export", || {
         assert_eq!(site.start(), apache.state);
         let kept = site.ok("export").folders("version-2.until-");

@@ -47,6 +47,7 @@ const ROWS: &[Row] = &[
         "import zoo.cfg --use zoo-1",
     ),
     Row { probe: Some("import zoo.cfg --check"), ..row(|| imported(Site::standalone("log")), "export zoo.cfg") },
+    Row { probe: Some("import zoo.cfg --check"), ..row(|| started(Site::member("log")), "export zoo.cfg") },
     row(|| with_file(imported(Site::member("log")), "initialize", &[]), "discard zoo.cfg"),
     row(with_damaged_log, "repair zoo.cfg --from copy"),
     Row { probe: Some("log dump data"), ..row(|| written(5, true), "purge zoo.cfg -n 3") },
@@ -67,6 +68,11 @@ fn before_import(site: Site, apache: Apache) -> Site {
 
 fn imported(site: Site) -> Site {
     site.put(&Apache::through(4).with_epochs(2, 2)).ok("import");
+    site
+}
+
+fn started(site: Site) -> Site {
+    site.put(&Apache::through(4).with_epochs(2, 2)).ok("run");
     site
 }
 

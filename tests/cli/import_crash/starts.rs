@@ -60,14 +60,14 @@ fn a_member_without_its_log_volume_starts_as_recovering() {
 #[test]
 fn an_empty_server_does_not_start_beside_its_archive() {
     let site = Site::standalone("data");
-    let [own, away] =
-        ["archive", "zoo.cfg/away"].map(|it| format!("run -D zoo.backup.store={}", site.path(it).display()));
-    site.ok(&away).ok(&own).ok(&own);
+    let own = format!("run -D zoo.backup.store={}", site.path("archive").display());
+    site.ok(&own).ok(&own);
     fs::remove_dir_all(site.path("data/zoo-1")).expect("removed");
     site.write("data", 2, false);
     // Without a snapshot or `has-log`, only its records show that the server has data.
     let before = site.ok("backup create --to archive").ok(&own).state();
     fs::remove_dir_all(site.path("data/zoo-1")).expect("removed");
+    fs::remove_dir_all(site.refuses(&own, "backup restore").path("data/version-2")).expect("removed");
     site.refuses(&own, "its archive has").ok("backup restore archive").ok(&own);
     assert_eq!(site.state().digest, before.digest);
     fs::remove_dir_all(site.path("data/zoo-1")).expect("removed");
@@ -89,7 +89,8 @@ fn a_restore_that_fails_cleanly_blocks_nothing_but_a_killed_one_does() {
 #[test]
 fn an_import_that_b9780fb1_has_begun_is_completed() {
     for renamed in 0..=2 {
-        let (site, later) = (member("log"), Apache::through(8).with_epochs(3, 3));
+        let (site, later) = (Site::member("log"), Apache::through(8).with_epochs(3, 3));
+        site.put(&Apache::through(6).with_epochs(9, 2)).ok("import");
         touch(site.put(&later), "data/zoo-1.promised", "9 true");
         fs::remove_file(site.path("data/zoo-1.used")).expect("removed");
         touch(&site, "data/zoo-1/set-aside", "zoo-1.until-6");

@@ -119,9 +119,7 @@ fn a_backup_in_version_2_is_used_or_refused() {
             let site = new_site();
             let own = site.put(&Apache::through(6)).start();
             if !has_imported {
-                ["data/zoo-1.used", "data/zoo-1/origin"]
-                    .iter()
-                    .for_each(|it| fs::remove_file(site.path(it)).expect("removed"));
+                fs::remove_file(site.path("data/zoo-1/origin")).expect("removed");
             }
             site.put(&backup).refuses("run", "import --use version-2").refuses("import", "--use zoo-1");
             let state = site.ok(&format!("import --use {choice}")).start();
@@ -152,7 +150,7 @@ fn no_backup_is_taken_of_data_that_apache_has_continued() {
 #[test]
 fn a_member_that_has_lost_its_folder_does_not_restore_an_old_backup_by_itself() {
     let site = Site::member("data");
-    fs::remove_dir_all(site.put(&backup()).ok("run").path("data/zoo-1")).expect("removed");
+    fs::remove_dir_all(site.put(&backup()).ok("import").path("data/zoo-1")).expect("removed");
     site.refuses("run", "is outdated").refuses("import", "is outdated");
 }
 

@@ -1,7 +1,7 @@
 //! Stops the real binary at every system call of its main thread, and records the folders that a power cut could leave.
 //!
 //! A power cut may keep or lose the changes made to a file or folder since its last `fsync`. One image (a copy of the
-//! folders) is recorded for every combination of kept and lost changes.
+//! folders) is recorded for every combination of kept and lost changes. A rename between two folders is one change.
 //!
 //! The images always keep the changes to the storage layer's files in `zoo-1`, because that layer syncs through
 //! io_uring, which ptrace cannot see. The test on the simulated disk covers lost and torn writes to those files.
@@ -69,14 +69,34 @@ impl Model {
         Ok(inode)
     }
 
+    /// The pairs of folders between which a file has moved, unless both are synced since.
+    fn renames(&self) -> Vec<(u64, u64)> {
+        let entries = |nodes: &BTreeMap<u64, Node>| -> BTreeSet<(u64, u64)> {
+            let folders = nodes.iter().filter_map(|(inode, node)| match node {
+                Node::Folder(names) => Some((*inode, names)),
+                Node::File(..) => None,
+            });
+            folders.flat_map(|(folder, names)| names.values().map(move |file| (*file, folder))).collect()
+        };
+        let (before, now) = (entries(&self.synced), entries(&self.current));
+        let target = |file: u64| now.range((file, 0)..=(file, u64::MAX)).next().map(|(_, folder)| *folder);
+        before.difference(&now).filter_map(|(file, from)| Some((*from, target(*file)?))).collect()
+    }
+
     fn images(&self, root: &Path, inode: u64) -> impl Iterator<Item = Image> {
         let dirty: Vec<_> = self.current.keys().filter(|inode| self.current[inode] != self.synced[inode]).collect();
-        (0..1u32 << dirty.len()).map(move |reverted| {
+        let (combinations, renames) = (0..1u32 << dirty.len(), self.renames());
+        let is_lost = move |reverted: u32, inode| {
+            dirty.iter().position(|other| **other == inode).is_some_and(|bit| reverted & (1 << bit) != 0)
+        };
+        let is_atomic = {
+            let is_lost = is_lost.clone();
+            move |reverted: &u32| renames.iter().all(|(from, to)| is_lost(*reverted, *from) == is_lost(*reverted, *to))
+        };
+        combinations.filter(is_atomic).map(move |reverted| {
             let (mut image, mut pending) = (Image::new(), vec![(root.to_owned(), inode)]);
             while let Some((path, inode)) = pending.pop() {
-                let bit = dirty.iter().position(|other| **other == inode);
-                let nodes =
-                    if bit.is_some_and(|bit| reverted & (1 << bit) != 0) { &self.synced } else { &self.current };
+                let nodes = if is_lost(reverted, inode) { &self.synced } else { &self.current };
                 match &nodes[&inode] {
                     Node::File(len, bytes) => image.insert(path, Some((*len, bytes.clone()))),
                     Node::Folder(names) => {

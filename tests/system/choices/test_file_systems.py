@@ -154,17 +154,3 @@ def test_a_start_trusts_no_cached_page(start_server, mount):
     assert len(Path(segment).read_bytes()) == cached_bytes()
     server.start()
     assert cached_bytes() == 0 and "refuses O_DIRECT" not in server.log()
-
-
-@pytest.mark.seccomp
-@pytest.mark.parametrize("refused", ["renameat2", None], ids=["renames", "exchange"])
-def test_export_replaces_a_folder(start_server, refused):
-    server = start_server(SMALL)
-    server.check_healthy()
-    server.stop()
-    folder = Path(server.data_folder, "version-2")
-    folder.mkdir()
-    (folder / "earlier").touch()
-    assert zoo_server("export", server.config_file, launch=["--refuse", refused, "EINVAL"] if refused else []).returncode == 0
-    [earlier] = folder.parent.glob("*/earlier")
-    assert earlier.parent != folder and any(folder.glob("snapshot.*"))

@@ -2,7 +2,7 @@
 
 Apache writes the folder and is killed. Most tests then change the files. The same release starts on one copy, and
 `zoo-server run zoo.cfg` on another. Both must refuse to start, or agree on all znodes (data, stat, ACL), the digest,
-the sessions and the last zxid. Our server must not change any content, name, mode or time below `version-2`.
+the sessions and the last zxid. Our server may move Apache's files aside, but must not change any content, name, mode or time.
 """
 
 import hashlib
@@ -45,21 +45,19 @@ from tests.system.takeover.oracle import Refusal, copy_folder, differences, lack
 NOBODY, SOMEBODY = 65534, 12345
 KILLS = 3
 RESTORE_LEAP = 4096
+GUARDS = {"log.7fffffffffffffff.", "README.zoo-server"}
 
 
 def fingerprint(folder):
-    """Everything below each `version-2`: names, kinds, owners, modes, times, and the bytes."""
+    """Apache's files in each `version-2` and `version-2.until-ZXID`: names, kinds, owners, modes, times, and the bytes."""
     found = {}
     for parent, _, names in os.walk(folder, followlinks=True):
-        if "version-2" not in os.path.relpath(parent, folder).split(os.sep):
-            continue
-        for path in [parent, *(os.path.join(parent, name) for name in names)]:
-            info = os.lstat(path)
-            content = b""
-            if os.path.isfile(path):
-                with open(path, "rb") as file:
-                    content = hashlib.file_digest(file, "sha256").digest()
-            found[os.path.relpath(path, folder)] = (info.st_mode, info.st_uid, info.st_gid, info.st_size, info.st_mtime_ns, content)
+        place, is_apaches, _ = os.path.relpath(parent, folder).partition("version-2")
+        for name in set(names) - GUARDS if is_apaches else ():
+            info = os.lstat(path := os.path.join(parent, name))
+            with open(path, "rb") as file:
+                content = hashlib.file_digest(file, "sha256").digest()
+            found[place, name] = (info.st_mode, info.st_uid, info.st_gid, info.st_size, info.st_mtime_ns, content)
     return found
 
 

@@ -46,7 +46,7 @@ pub struct EnsembleOptions {
     /// Whether the operator has declared this server new by creating the file `initialize`. If so, the server votes
     /// although it has no data.
     pub is_new: bool,
-    /// Whether this member is empty although its archive is not. If so, it helps to elect only a leader that has data.
+    /// Whether this member is empty although there may have been data. If so, it helps to elect only a leader that has data.
     pub awaits_data: bool,
     /// This server's data folders, so that log messages can name them.
     pub data_folders: Vec<PathBuf>,
@@ -76,8 +76,8 @@ impl EnsembleOptions {
     }
 }
 
-/// The [`EnsembleOptions`] of a running member. Only the values that never change are accessible, so that no caller
-/// mistakes the startup configuration for the current one.
+/// The [`EnsembleOptions`] of a running member. The configuration is not accessible, so that no caller mistakes that
+/// of the start for the current one.
 pub(crate) struct MemberOptions {
     options: EnsembleOptions,
     seed: u64,
@@ -122,6 +122,10 @@ impl MemberOptions {
 
     pub(super) const fn awaits_data(&self) -> bool {
         self.options.awaits_data
+    }
+
+    pub(super) const fn stop_awaiting_data(&mut self) {
+        self.options.awaits_data = false;
     }
 
     pub(super) const fn is_new(&self) -> bool {

@@ -68,6 +68,11 @@ pub(crate) struct Member {
 
 /// Startup and event handling.
 impl Member {
+    /// The next election no longer demands a leader with data.
+    pub(crate) const fn stop_awaiting_data(&mut self) {
+        self.options.stop_awaiting_data();
+    }
+
     /// Makes the server with this `common` a member, and starts its first election.
     pub(crate) fn join(
         common: &mut Common,

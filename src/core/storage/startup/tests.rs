@@ -10,7 +10,7 @@ use crate::wire::trust::Trust;
 
 fn comparison(decision: Decision) -> Box<Comparison> {
     let apache = FolderSummary { accepted: None, current: None, snapshot: Zxid(1), log_end: None, stamps: None };
-    Box::new(Comparison { decision, apache, own: None, is_outdated: false, lone_file: None })
+    Box::new(Comparison { decision, apache, own: None, is_outdated: false, is_guarded: false, lone_file: None })
 }
 
 /// Plans the start that these words describe. A word without another meaning is a file in `zoo-1`.
@@ -24,7 +24,12 @@ fn plan_for(words: &str) -> Result<Vec<Step>, Refusal> {
             ("only-voter", _) => policy.role = Role::OnlyVoter,
             ("no-autocreate", _) => policy.may_start_empty = false,
             ("archives", _) => policy.has_archive = true,
-            ("archive-ahead" | "archive-level", _) => survey.lacks_archived = Some(word == "archive-ahead"),
+            ("archive-ahead", _) => survey.trace = Some(Trace::Archive),
+            ("archive-level", _) => survey.trace = Some(Trace::None),
+            ("guard", Apache::Found(comparison)) => comparison.is_guarded = true,
+            ("guard", _) => survey.has_guard = true,
+            ("empty", _) => survey.trace = Some(Trace::Guard),
+            ("reset", _) => survey.orphaned_markers = vec!["marker".into()],
             ("initialize", _) => survey.has_initialize = true,
             ("nested", _) => survey.nested = Some("zoo-1/zoo-1".into()),
             ("followed", _) => survey.epochs = Some(followed.clone()),
@@ -81,8 +86,15 @@ fn starts() {
         ("member no-autocreate uncompared", &[Compare]),
         ("archives apache-newer lone", &[Import]),
         ("member apache-newer used", &[Import]),
+        // The guard.
+        ("guard has-log log.N", &[Load(Saved)]),
+        ("guard log.N", &[FindTrace]),
+        ("guard initialize", &[Load(Vouched)]),
+        ("member guard empty", &[Load(AwaitsData)]),
+        ("reset", &[Load(Saved)]),
+        ("member followed has-log reset", &[NoteLostLog, Load(Saved)]),
         // The archive.
-        ("archives log.N", &[AskArchive]),
+        ("archives log.N", &[FindTrace]),
         ("archives archive-level", &[Load(Saved)]),
         ("archives has-log log.N", &[Load(Saved)]),
         ("archives initialize", &[Load(Vouched)]),
@@ -119,6 +131,11 @@ fn refusals() {
         ("member recover.begun.1.2", Refusal::Unfinished(Intent::Recover(begun))),
         ("apache-newer used", Refusal::OwnLost),
         ("member apache-newer used lone", Refusal::OwnLost),
+        ("member apache-newer guard", Refusal::OwnLost),
+        ("guard empty", Refusal::EmptyBesideGuard),
+        ("only-voter guard empty", Refusal::EmptyBesideGuard),
+        ("has-log log.N reset", Refusal::Reset(vec!["marker".into()])),
+        ("member snapshot.N log.N reset initialize", Refusal::Reset(vec!["marker".into()])),
         ("both-changed", Refusal::Diverged(comparison(Decision::Unknown))),
         ("member backup", Refusal::UnseenBackup(comparison(Decision::Backup))),
         ("archives archive-ahead", Refusal::EmptyBesideArchive),

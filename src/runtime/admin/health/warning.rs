@@ -31,7 +31,7 @@ pub enum Warning {
     FollowerLagging,
     /// The archive [lacks recent writes, or fails](crate::admin::backup::BackupStatus::is_late).
     BackupLate,
-    /// The scrub has found damage that it has not repaired.
+    /// The scrub has found damage that it has not repaired, or a file is missing that the next start needs.
     DataDamaged,
     /// The scrub [is overdue](crate::admin::scrub::ScrubStatus::is_late).
     ScrubLate,
@@ -147,7 +147,7 @@ impl Warning {
             ),
             Self::DataDamaged => (
                 "data_damaged",
-                "data files are damaged and not repaired yet",
+                "data files are damaged or missing, and not repaired yet",
                 "Do not restart the server. Its log says what prevents the repair.",
             ),
             Self::ScrubLate => (

@@ -41,7 +41,7 @@ impl CanStop {
         let own = servers.iter().filter(|server| server.id == Some(id)).filter_map(Server::health);
         let has = |warning| own.clone().any(|health| health.warnings.contains(&warning));
         if has(Warning::DataDamaged) {
-            Self::No("its files are damaged, so it may not start again".to_owned())
+            Self::No("its files are damaged or missing, so it may not start again".to_owned())
         } else if has(Warning::ReloadRefused) {
             Self::No("its certificate files do not work, so it may not come back".to_owned())
         } else if is_quorum(false) {

@@ -6,6 +6,7 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
+use std::time::SystemTime;
 
 use zoo_core::time::WallTime;
 
@@ -86,6 +87,11 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32, proceed: fn() -> io::Result
     proceed().and_then(|()| file.sync_all())?;
     proceed().and_then(|()| fs::rename(&unnamed, &real))?;
     proceed().and_then(|()| sync_parent(&real))
+}
+
+/// Sets the modification time of a file to the present.
+pub fn touch(path: &Path) -> io::Result<()> {
+    File::open(path)?.set_modified(SystemTime::now())
 }
 
 /// Removes a file durably.

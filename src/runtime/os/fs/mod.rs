@@ -10,20 +10,20 @@
 //! | [`folder_sync`] | makes the names in a folder durable |
 //! | [`owner`] | gives the files that root creates to the server's user, and hides data from other users |
 //! | [`archive_folder`] | a directory as the store of an archive |
-//! | [`exchange`] | atomically swaps two folders |
+//! | [`mount`] | finds out where a volume is mounted |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
 //! | [`interrupts`] | finds the core that handles a disk's interrupts |
 
 pub mod archive_folder;
 pub mod disk;
-pub mod exchange;
 pub mod faulty;
 pub mod files;
 pub mod folder_sync;
 pub mod interrupts;
 pub mod live_folder;
 pub mod log_file;
+pub mod mount;
 pub mod owner;
 pub mod read_only;
 pub mod scratch;

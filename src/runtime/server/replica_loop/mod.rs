@@ -232,6 +232,7 @@ impl EventLoop {
             ToReplicaInbox::Log(LogMessage::Freed) => self.replica.handle(now, Event::Freed),
             ToReplicaInbox::Log(LogMessage::Configured) => self.replica.handle(now, Event::Configured),
             ToReplicaInbox::Log(LogMessage::ConfigureFailed) => self.replica.handle(now, Event::ConfigureFailed),
+            ToReplicaInbox::Log(LogMessage::MayBeginEmpty) => self.replica.stop_awaiting_data(),
             ToReplicaInbox::Log(LogMessage::SlowDisk(span)) => {
                 if self.hangs.note_slow(span) {
                     self.count_stall(now.instant);

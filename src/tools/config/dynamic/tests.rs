@@ -80,11 +80,12 @@ fn saves_proposed_and_committed_configurations() {
 
     // If a proposed configuration is abandoned, its file is removed.
     files.save(&second, Some(&Membership { version: 0x1_0000_0007, ..second.clone() })).unwrap();
-    assert!(read("zoo.cfg.dynamic.next").unwrap().contains("\nversion=100000007\n# in zoo.cfg: "));
+    assert!(read("zoo.cfg.dynamic.next").unwrap().ends_with("\nversion=100000007"));
+    assert_eq!(recorded_list(&next_file(&cfg)).as_ref(), Some(&second));
     files.save(&second, None).unwrap();
     assert_eq!(read("zoo.cfg.dynamic.next"), None);
     let names: Vec<_> = fs::read_dir(folder.path()).unwrap().map(|entry| entry.unwrap().file_name()).collect();
-    assert!(names.iter().all(|name| !name.to_string_lossy().starts_with(".incomplete.")), "{names:?}");
+    assert!(names.iter().all(|name| !name.to_string_lossy().starts_with('.')), "{names:?}");
 }
 
 #[test]
