@@ -141,7 +141,8 @@ case $1 in
     status) configure "$2"; status ;;
     print-cmd)
         configure "$2"
-        printf '%q ' env "SERVER_JVMFLAGS=$SERVER_JVMFLAGS" "JVMFLAGS=$JVMFLAGS" "ZOO_SOURCED_DIR=$ZOO_SOURCED_DIR" "${server[@]}"
+        printf '%q ' env "SERVER_JVMFLAGS=$SERVER_JVMFLAGS" "JVMFLAGS=$JVMFLAGS" "ZOO_SOURCED_DIR=$ZOO_SOURCED_DIR" \
+            "ZOO_FAILURES=$ZOO_FAILURES" "${server[@]}"
         printf '>> %q 2>&1 < /dev/null\n' "$output"
         ;;
     version)

@@ -1,10 +1,10 @@
 //! Storage settings: the data folders, the durability of the log, and when snapshots are taken and purged.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use zoo_core::storage::retention::RETAINED_MIN;
-use zoo_runtime::datadir::{Layout, folder};
+use zoo_runtime::datadir::{APACHE_FOLDER, FOLDER, Layout, folder, has_data};
 use zoo_runtime::server::options::Options;
 
 use super::error::ConfigError;
@@ -30,7 +30,7 @@ declare! {
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// The operator's folders, as absolute paths. The server's files are in their subfolder [`FOLDER`](super::FOLDER).
+/// The operator's folders, as absolute paths. The server's files are in their subfolder [`FOLDER`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Folders {
     /// `dataDir`, for the file `myid` and the snapshots.
@@ -50,8 +50,20 @@ impl Folders {
             settings.missing(DATA_DIR, "is not set", "set it to the folder for the data: dataDir=/var/lib/zoo")
         })?;
         let data_log_dir = settings.text(DATA_LOG_DIR).unwrap_or_else(|| data_dir.clone());
+        [&data_dir, &data_log_dir].into_iter().try_for_each(check_not_garbled)?;
         Ok(Self { data_dir: absolute(&data_dir)?, data_log_dir: absolute(&data_log_dir)? })
     }
+}
+
+/// Java reads UTF-8 as ISO-8859-1, also after a byte order mark. So the data may be in a folder with a garbled name.
+fn check_not_garbled(setting: &Setting) -> Result<(), ConfigError> {
+    let garbled: String = setting.value.bytes().map(char::from).collect();
+    let has_data = |path: &str| [FOLDER, APACHE_FOLDER].iter().any(|name| has_data(&Path::new(path).join(name)));
+    if setting.value.is_ascii() || has_data(&setting.value) || !has_data(&garbled) {
+        return Ok(());
+    }
+    let problem = format!("has no data, but {garbled} has, which is the same name without the file's byte order mark");
+    Err(setting.refuse(problem, "remove the mark from the file, or rename that folder"))
 }
 
 pub(super) fn read(settings: &mut Settings, options: &mut Options) -> Result<(), ConfigError> {

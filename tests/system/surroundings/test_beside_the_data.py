@@ -187,3 +187,13 @@ def test_a_volume_at_version_2_would_not_hold_the_data(new_server, cleanup):
     command("export")(server)
     shutil.rmtree(volume.with_name("zoo-1"))
     assert outcome(new_server(SMALL | {"dataDir": volume.parent})) == "current"
+
+
+def test_a_byte_order_mark_does_not_lead_to_an_empty_folder(new_server):
+    """Without the mark, the name is read as ISO-8859-1."""
+    server = new_server(SMALL)
+    server.keys["dataDir"], server.keeps_config = f"{server.folder}/d\xe4ta", True
+    create(server, "/newest")
+    config = Path(server.config_file)
+    config.write_bytes(b"\xef\xbb\xbf" + config.read_bytes())
+    assert outcome(server) == "refused" and "byte order mark" in server.log(server.log_start)

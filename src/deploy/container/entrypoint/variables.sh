@@ -3,7 +3,7 @@
 # that may be a password.
 
 # The scripts and the server read these themselves. ZOO_USER is a leftover of old official images.
-SCRIPT_VARIABLES='^ZOO_((CONF|DATA|DATA_LOG|LOG|SOURCED)_DIR|SERVER_OPTS|DATADIR_AUTOCREATE_DISABLE|AUTH|HC_TIMEOUT|USER)$'
+SCRIPT_VARIABLES='^ZOO_((CONF|DATA|DATA_LOG|LOG|SOURCED)_DIR|FAILURES|SERVER_OPTS|DATADIR_AUTOCREATE_DISABLE|AUTH|HC_TIMEOUT|USER)$'
 
 declare -A used=()
 # Variables that their own image would ignore too, such as a key store without TLS.
