@@ -499,7 +499,7 @@ fn from_base64(bytes: &[u8]) -> Result<Vec<u8>, String> {
     text.retain(|letter| !letter.is_ascii_whitespace());
     BASE64
         .decode(&text)
-        .map_err(|error| text_file::slip(&text).map_or(error.to_string(), |slip| format!("it has {slip}")))
+        .map_err(|error| text_file::slip(&text).map_or_else(|| error.to_string(), |slip| format!("it has {slip}")))
 }
 
 fn stat(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
