@@ -126,8 +126,8 @@ fn a_lock_that_cannot_work_is_an_error() -> TestResult {
 
 #[test]
 fn subtrees_are_listed_and_deleted_at_once_or_in_batches() -> TestResult {
-    // Long names take a refused recursive delete and two batches.
-    for (name_len, transactions) in [(4, 1), (800, 3)] {
+    // Long names take a refused recursive delete and four batches, in which each delete has a check.
+    for (name_len, transactions) in [(4, 1), (800, 5)] {
         let server = ZookeeperServer::builder().start()?;
         let client = server.client()?;
         for (path, data) in [("/a", "first"), ("/a", "second"), ("/a/b", ""), ("/a/b/c", "")] {

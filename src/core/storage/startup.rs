@@ -54,7 +54,7 @@ pub struct Survey {
     pub apache: Apache,
     /// Whether a `version-2` has the [`GUARD`].
     pub has_guard: bool,
-    /// The markers of the guards that someone has removed. That is how Apache's server is reset.
+    /// The markers of each `version-2` that someone has emptied. That is how Apache's server is reset.
     pub orphaned_markers: Vec<PathBuf>,
     /// `None` until [`Step::FindTrace`].
     pub trace: Option<Trace>,
@@ -264,7 +264,7 @@ impl Survey {
     /// # Errors
     /// If someone has removed a guard, but not the data.
     pub fn check_not_reset(&self) -> Result<(), Refusal> {
-        let is_reset = self.shows_history() && !self.is_log_lost() && !self.orphaned_markers.is_empty();
+        let is_reset = self.has_usable_data() && !self.is_log_lost() && !self.orphaned_markers.is_empty();
         if is_reset { Err(Refusal::Reset(self.orphaned_markers.clone())) } else { Ok(()) }
     }
 

@@ -4,14 +4,14 @@
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::folder::{self, ReadError};
-use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, OwnEnd};
+use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, Origin, OwnEnd};
 use zoo_core::storage::apache::with_file;
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::snapshot::snapshot_zxid;
 use zoo_core::storage::startup::{Comparison, Refusal};
 use zoo_core::storage::timeline::FileSummary;
 
-use super::error::Error;
+use super::error::{Error, cannot_be};
 use super::guard::ApacheFolder;
 use super::layout::{APACHE_FOLDER, FOLDER, USED, names};
 use super::lock::{DataDir, Locked};
@@ -31,7 +31,7 @@ impl Locked<'_> {
         let Some(apache) = dir.apache_summary()? else { return Ok(None) };
         let (survey, is_outdated) = (dir.survey()?, dir.layout.beside(USED).exists());
         let is_guarded = survey.has_guard;
-        // A start has emptied the folder, so these files are new, even if they equal the imported ones.
+        // A start has emptied the folder. Unless an export has filled it, these files are new, even if they were imported.
         let is_refilled = !is_outdated && dir.layout.guarded().iter().any(ApacheFolder::is_marked);
         let disk = &mut *self.open_folder()?.disk;
         let origin = import_record::read(disk)?;
@@ -48,7 +48,8 @@ impl Locked<'_> {
         let own =
             (found.snapshot.is_some() || zxid > Zxid::ZERO).then_some(OwnEnd { zxid, epochs: found.epochs, time_ms });
         let is_member = dir.recovery.is_member;
-        let known = origin.as_ref().filter(|_| !is_refilled);
+        let is_exported = |origin: &&Origin| own.as_ref().is_some_and(|ours| ours.zxid == origin.own);
+        let known = origin.as_ref().filter(|origin| !is_refilled || is_exported(origin));
         let has_backup = own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, known, ours, is_outdated));
         // An import that was cut short and then interrupted has left data that differs from Apache's.
         let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
@@ -149,10 +150,11 @@ impl DataDir {
     /// `version-2` is outdated.
     pub(super) fn mark_used(&self) {
         let file = self.layout.beside(USED);
-        if let Err(error) = files::create_empty(&file) {
+        let marked = files::create_empty(&file).map_err(cannot_be("created", &file));
+        if let Err(error) = marked.and_then(|()| self.layout.guarded().iter().try_for_each(ApacheFolder::mark)) {
             tracing::warn!(
                 target: "import",
-                file = %file.display(), %error,
+                %error,
                 "cannot create the file that marks Apache's data as outdated; if {FOLDER} is ever lost, this server may \
                  import old data from {APACHE_FOLDER}. Fix the error before the next restart"
             );

@@ -40,8 +40,11 @@ pub enum Error {
     #[error("{}: is not a folder, and is not created because zookeeper.datadir.autocreate=false", .0.display())]
     NoFolder(PathBuf),
     /// The operator keeps this `version-2` on a volume, and would lose the `zoo-1` beside it.
-    #[error("{}: is a volume, but this server would keep its data beside it, in zoo-1", .0.display())]
+    #[error("{}: is on a volume of its own, but this server would keep its data beside it, in zoo-1", .0.display())]
     BesideVolume(PathBuf),
+    /// Apache's server takes no lock, and would go on writing into a file that has been moved aside.
+    #[error("{}: another process is writing to this file", .0.display())]
+    ApacheRuns(PathBuf),
     /// The thread that asks the store cannot be started.
     #[error("cannot ask zoo.backup.store whether it has an archive: {0}")]
     Inquiry(io::Error),

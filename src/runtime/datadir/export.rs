@@ -28,6 +28,7 @@ impl DataDir {
     /// If this server's data is in use, damaged or older than Apache's, or the new files cannot be written.
     pub fn export(&self) -> Result<Exported, Error> {
         let locked = self.lock_data(|_| false)?;
+        self.layout.check_apache_is_stopped()?;
         locked.check_own_is_newest()?;
         let disk = &mut *locked.open_folder()?.disk;
         self.layout.guarded().iter().try_for_each(ApacheFolder::create)?;
@@ -63,7 +64,7 @@ impl DataDir {
             import_record::save(disk, &Origin { apache, own: last })?;
         }
         files.folders.iter().rev().try_for_each(|(folder, new)| folder.fill_from(new))?;
-        self.layout.unguard()?;
+        self.layout.remove_guards()?;
         record::remove_marker(&self.layout.beside(USED))
     }
 }

@@ -2,11 +2,13 @@
 //! start Apache on it.
 //!
 //! While the data is in `zoo-1`, the folder therefore holds no data of Apache's, but a guard on which no server starts. A
-//! marker beside the folder says that the guard was written, so that a start can tell that someone has removed it.
+//! marker beside the folder says that it had the guard or the data, so that a start can tell that someone has emptied it.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
+use std::thread;
+use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache::folder;
@@ -15,9 +17,13 @@ use zoo_core::storage::startup::{GUARD, is_data};
 use super::error::{Error, cannot_be};
 use super::layout::{APACHE_FOLDER, FOLDER, Layout, free_name, names, restrict_like};
 use super::record::remove_marker;
+use crate::os::clock;
+use crate::os::fs::lease::has_writer;
 use crate::os::fs::mount::is_mount_point;
 use crate::os::fs::read_only::ReadOnlyFolder;
 use crate::os::fs::{files, owner};
+
+const EXIT_TIME_MAX: Duration = Duration::from_secs(2);
 
 const MARKER: &str = "zoo-1.guarded";
 const README: &str = "README.zoo-server";
@@ -65,9 +71,30 @@ impl Layout {
         self.guarded().iter().filter(|folder| folder.has_lost_guard()).map(ApacheFolder::marker).collect()
     }
 
-    /// Removes the guards and their markers.
+    /// Fails if Apache's server still writes its log. One that has just been killed gets a moment to end.
+    pub(super) fn check_apache_is_stopped(&self) -> Result<(), Error> {
+        let [_, folder] = self.apache();
+        let newest = folder::logs(&mut ReadOnlyFolder::optional(&folder)).unwrap_or_default().pop();
+        let Some(log) = newest.filter(|_| !self.is_flat()).map(|(_, name)| folder.join(name)) else { return Ok(()) };
+        let deadline = clock::now() + EXIT_TIME_MAX;
+        while has_writer(&log) {
+            if clock::now() >= deadline {
+                return Err(Error::ApacheRuns(log));
+            }
+            thread::sleep(EXIT_TIME_MAX / 100);
+        }
+        Ok(())
+    }
+
+    /// Removes the markers, and then the guards.
     pub(super) fn unguard(&self) -> Result<(), Error> {
-        let files = self.guarded().into_iter().flat_map(|it| [it.marker(), it.path.join(README), it.path.join(GUARD)]);
+        self.guarded().iter().filter(|it| it.is_marked()).try_for_each(|it| remove_marker(&it.marker()))?;
+        self.remove_guards()
+    }
+
+    /// Lets Apache start. The markers stay, because `zoo-1` would be outdated after a later reset.
+    pub(super) fn remove_guards(&self) -> Result<(), Error> {
+        let files = self.guarded().into_iter().flat_map(|folder| [README, GUARD].map(|name| folder.path.join(name)));
         files.filter(|file| file.exists()).try_for_each(|file| remove_marker(&file))
     }
 }
@@ -107,6 +134,10 @@ impl ApacheFolder {
             owner::create_folders(&self.path).and_then(|()| write())
         });
         written.map_err(cannot_be("written", &self.path))?;
+        self.mark()
+    }
+
+    pub(super) fn mark(&self) -> Result<(), Error> {
         files::create_empty(&self.marker()).map_err(cannot_be("created", &self.marker()))
     }
 

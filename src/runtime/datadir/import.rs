@@ -146,7 +146,10 @@ impl DataDir {
         log_findings(&found);
         let (last, is_complete) = (found.tree.view().zxid(), found.loss_warnings.is_empty() && found.dropped == 0);
         let epochs = is_member.then(|| epochs_of(apache, last)).transpose().map_err(ReadError::Storage)?;
-        Ok(Reading { found, epochs: epochs.map(|epochs| if is_complete { epochs } else { epochs.after_loss(last) }) })
+        let epochs = epochs.map(|epochs| if is_complete { epochs } else { epochs.after_loss(last) });
+        // As after the loss of our own log, members that all lack it must not elect a leader.
+        let damaged_through = if is_mounted { Zxid::ZERO } else { Zxid(last.0.saturating_add(1)) };
+        Ok(Reading { found, epochs: epochs.map(|epochs| Epochs { damaged_through, ..epochs }) })
     }
 
     /// Makes this server's folders as private as Apache's.

@@ -18,7 +18,7 @@ use super::record;
 use crate::os::executor::inbox::Doorbell;
 use crate::os::fs::disk::{self, DataDisk, FolderLock, LOCK_FILE};
 use crate::os::fs::faulty::{Fault, FaultyDisk};
-use crate::os::fs::mount::is_mount_point;
+use crate::os::fs::mount::is_other_volume;
 use crate::os::fs::read_only::ReadOnlyFolder;
 use crate::os::fs::{files, owner};
 
@@ -83,7 +83,7 @@ impl DataDir {
         for (_, apache) in self.layout.own().into_iter().zip(self.layout.apache()).filter(|(own, _)| !own.is_dir()) {
             if !self.rules.creates_folders && !apache.is_dir() {
                 return Err(Error::NoFolder(apache));
-            } else if is_mount_point(&apache) {
+            } else if is_other_volume(&apache) {
                 return Err(Error::BesideVolume(apache));
             }
         }

@@ -34,6 +34,7 @@ impl Locked<'_> {
         let (may_start_empty, has_archive) = (dir.rules.may_start_empty, dir.archive.is_some());
         let policy = Policy { role: dir.role, may_start_empty, has_archive };
         let (mut survey, mut restored, mut inquiry) = (dir.survey()?, None, None);
+        dir.layout.check_apache_is_stopped()?;
         dir.warn_of_stray_files();
         loop {
             for step in startup::plan(&survey, &policy)? {
@@ -88,7 +89,11 @@ impl Locked<'_> {
         if standing == Standing::AwaitsData && inquiry.is_none() {
             warn_of_missing_data();
         }
-        let upkeep = Upkeep::begin(layout, last, inquiry);
+        let upkeep = Upkeep::begin(layout, last, inquiry)?;
+        // An import that has missed a part of Apache's log can be repeated once that part is back.
+        if !recovered.epochs.has_damaged_files() {
+            upkeep.clear(layout, last.unwrap_or_default());
+        }
         Ok(Opened { folder, recovered, standing, upkeep, restored })
     }
 

@@ -1,5 +1,6 @@
 //! What a running server does for the files beside its data. The log thread calls it.
 
+use std::io::ErrorKind;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
@@ -37,26 +38,38 @@ enum Guards {
 }
 
 impl Upkeep {
-    /// Guards each `version-2`, and moves Apache's files out of it. `last` is `None` if this server has no history.
+    /// Guards each `version-2`. `last` is `None` if this server has no history.
     ///
-    /// A failure does not prevent the start: Apache cannot run either in a folder that is full or read-only.
-    pub(super) fn begin(layout: &Layout, last: Option<Zxid>, inquiry: Option<Inquiry>) -> Self {
+    /// # Errors
+    /// If Apache's outdated files would stay usable. A full disk is no error, because the server must still serve reads.
+    pub(super) fn begin(layout: &Layout, last: Option<Zxid>, inquiry: Option<Inquiry>) -> Result<Self, Error> {
         let (has_log_file, folders) = (HasLogFile::new(&layout.snapshots), layout.guarded());
         let mut upkeep = Self { has_log_file, folders, guards: Guards::Unneeded, next_touch: clock::now(), inquiry };
-        match last {
-            Some(last) => upkeep.guard(last),
+        let Some(last) = last else {
             // The first write tries again, and reports a failure.
-            None => upkeep.folders.iter().for_each(|folder| drop(folder.create())),
+            upkeep.folders.iter().for_each(|folder| drop(folder.create()));
+            return Ok(upkeep);
+        };
+        let result = upkeep.write_guards(last);
+        let is_denied =
+            matches!(&result, Err(Error::File { source, .. }) if source.kind() == ErrorKind::PermissionDenied);
+        if is_denied && layout.has_apache_files() {
+            return result.map(|()| upkeep);
         }
-        if upkeep.guards != Guards::Failed
-            && let Err(error) = upkeep.clear(layout, last.unwrap_or_default())
+        upkeep.note(result);
+        Ok(upkeep)
+    }
+
+    /// Moves Apache's files out of each `version-2`. If that fails, the guard still keeps Apache from using them.
+    pub(super) fn clear(&self, layout: &Layout, last: Zxid) {
+        if self.guards != Guards::Failed
+            && let Err(error) = self.try_clear(layout, last)
         {
             tracing::warn!(target: "import", %error, "cannot move Apache's outdated files out of {APACHE_FOLDER}");
         }
-        upkeep
     }
 
-    fn clear(&self, layout: &Layout, last: Zxid) -> Result<(), Error> {
+    fn try_clear(&self, layout: &Layout, last: Zxid) -> Result<(), Error> {
         let is_due = layout.has_apache_files() || self.folders.iter().any(ApacheFolder::is_half_cleared);
         for folder in self.folders.iter().filter(|_| is_due) {
             if let Some(kept) = folder.clear(last)? {
@@ -72,8 +85,11 @@ impl Upkeep {
         if used.exists() { remove_marker(&used) } else { Ok(()) }
     }
 
-    fn guard(&mut self, last: Zxid) {
-        let result = self.folders.iter().try_for_each(|folder| folder.guard(last));
+    fn write_guards(&self, last: Zxid) -> Result<(), Error> {
+        self.folders.iter().try_for_each(|folder| folder.guard(last))
+    }
+
+    fn note(&mut self, result: Result<(), Error>) {
         if let Err(error) = &result
             && self.guards != Guards::Failed
         {
@@ -96,7 +112,7 @@ impl Upkeep {
     pub(crate) fn on_history(&mut self, last: Zxid) {
         if self.guards == Guards::Unneeded && last > Zxid::ZERO {
             self.inquiry = None;
-            self.guard(last);
+            self.note(self.write_guards(last));
         }
     }
 
@@ -110,7 +126,7 @@ impl Upkeep {
         let markers: Vec<_> = markers.map(|marker| marker.display().to_string()).collect();
         if markers.is_empty() {
             if self.guards != Guards::Written || !self.folders.iter().all(ApacheFolder::is_marked) {
-                self.guard(last);
+                self.note(self.write_guards(last));
             }
         } else if std::mem::replace(&mut self.guards, Guards::Removed) != Guards::Removed {
             tracing::error!(
@@ -150,6 +166,7 @@ pub(super) fn warn_of_missing_data() {
     tracing::warn!(
         target: "storage",
         "this member has no data, but its archive or {APACHE_FOLDER} shows that there was some; it serves only under a \
-         leader that has data. If no member has any, see `zoo-server backup restore --help`"
+         leader that has data. If no member has any, see `zoo-server backup restore --help`, or create the file \
+         initialize in each dataDir and restart to begin with an empty tree"
     );
 }

@@ -80,11 +80,12 @@ pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
         Error::BesideVolume(path) => (
             Some(path),
             format!(
-                "move the volume's files into a folder {APACHE_FOLDER} on it, and mount it one level higher. If that level is \
-                 persistent too, create the folder {} instead",
+                "move the volume's files into a folder {APACHE_FOLDER} on it, and mount it one level higher. Or create {} \
+                 yourself, as a folder that is persistent too, or as a link to one",
                 path.with_file_name(FOLDER).display()
             ),
         ),
+        Error::ApacheRuns(path) => (Some(path), "stop Apache ZooKeeper first; nothing was changed".into()),
         Error::Inquiry(_) => return Failure::new(EXIT_FAILED, error, None, None),
         Error::NoData => (Some(data_dir), "check dataDir and dataLogDir, and that they are mounted".into()),
         Error::NoApacheData => (
@@ -183,9 +184,8 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
         Refusal::UnseenBackup(_) => (
             layout.beside(APACHE_FOLDER),
             format!(
-                "to restore the backup, run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`{}, which sets the \
-                 present data aside; to ignore it, run \
-                 `zoo-server import --use {FOLDER} ZOO_CFG`",
+                "to keep the present data, run `zoo-server import --use {FOLDER} ZOO_CFG`. To go back to the backup, and set \
+                 all later writes aside, run `zoo-server import --use {APACHE_FOLDER} ZOO_CFG`{}",
                 if config.quorum.is_some() { " on every member" } else { "" }
             ),
         ),

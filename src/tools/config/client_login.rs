@@ -30,11 +30,13 @@ impl ClientSettings {
             if keys::effect(name) != Effect::None(NoticeKind::Unknown) || name == client::PRIVATE_KEY.name {
                 continue;
             }
-            // Flags may be meant for other programs. The error quotes no key, because it may be a stray password.
+            // Flags may be meant for other programs. A key that resembles no known one may be a stray password.
             let meant = spelling::nearest(name);
             if matches!(setting.place, Location::Line { .. }) || meant.as_deref() == Some(client::SECURE.name) {
+                let problem =
+                    format!("{} is no property of ZooKeeper's client", if meant.is_some() { name } else { "a key" });
                 let advice = meant.map_or_else(|| "remove it".to_owned(), |meant| format!("did you mean {meant}?"));
-                let error = ConfigError::new(ErrorKind::Syntax, "a key is no property of ZooKeeper's client", advice);
+                let error = ConfigError::new(ErrorKind::Syntax, problem, advice);
                 return Err(error.at(Some(setting.place.clone())));
             }
         }

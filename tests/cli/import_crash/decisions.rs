@@ -161,7 +161,9 @@ fn member_without_its_log(apache: &Apache) -> Site {
     for folder in ["data/version-2", "log/version-2", "log/zoo-1"] {
         fs::remove_dir_all(site.path(folder)).expect("removed");
     }
-    fs::remove_file(site.path("data/zoo-1.used")).expect("removed");
+    for marker in ["data/zoo-1.used", "data/zoo-1.guarded", "log/zoo-1.guarded"] {
+        fs::remove_file(site.path(marker)).expect("removed");
+    }
     for entry in fs::read_dir(site.path("data/zoo-1")).expect("listed").flatten() {
         if !entry.file_name().to_string_lossy().starts_with("epochs.") {
             fs::remove_file(entry.path()).expect("removed");

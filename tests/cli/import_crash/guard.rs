@@ -50,6 +50,15 @@ fn a_reset_of_either_folder_needs_a_decision() {
     }
 }
 
+/// Apache may have written since.
+#[test]
+fn a_reset_after_an_import_or_an_export_needs_a_decision() {
+    let site = Site::standalone("data");
+    remove(site.put(&Apache::through(6)).ok("import"), "data/version-2");
+    remove(site.refuses("run", "zoo-server discard").ok("export"), "data/version-2");
+    site.refuses("run", "zoo-server discard");
+}
+
 #[test]
 fn a_power_cut_in_a_reset_is_completed_by_the_same_command() {
     let site = Site::standalone("log");
@@ -101,6 +110,9 @@ fn a_folder_without_a_marker_loads_with_and_without_version_2() {
     for has_version_2 in [true, false] {
         let site = Site::standalone("log");
         site.put(&apache).ok("import");
+        for marker in ["data/zoo-1.guarded", "log/zoo-1.guarded"] {
+            fs::remove_file(site.path(marker)).expect("removed");
+        }
         if !has_version_2 {
             ["data/version-2", "log/version-2"].iter().for_each(|folder| remove(&site, folder));
         }

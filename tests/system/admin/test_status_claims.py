@@ -8,6 +8,7 @@ import threading
 
 import pytest
 
+from tests.system.backup.helpers import start_without_store
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.commands import client_port_status, status, zoo_server
@@ -32,11 +33,11 @@ def certificates(folder, *options, **more):
 
 
 @pytest.mark.parametrize("has_admin_port", [True, False])
-def test_every_port_shows_a_failing_backup(start_server, tmp_path, has_admin_port):
+def test_every_port_shows_a_failing_backup(new_server, tmp_path, has_admin_port):
     keys, tls = certificates(tmp_path / "ca")
     (tmp_path / "file").touch()
     keys |= {"zoo.backup.store": tmp_path / "file/store", "zoo.backup.interval": "1s", "4lw.commands.whitelist": "srvr"}
-    server = start_server(keys | (admin_keys() if has_admin_port else {"admin.enableServer": "false"}))
+    server = start_without_store(new_server(keys | (admin_keys() if has_admin_port else {"admin.enableServer": "false"})))
     wait_for("the backup fails", lambda: "backup_late" in server.four_letters("srvr"))
     answers = [status(server.address), status(f"127.0.0.1:{server.secure_port}", options=tls), client_port_status(server)]
     for answer in answers + [status(admin_address(server))] if has_admin_port else answers:

@@ -17,6 +17,14 @@ def archiving(store, **keys):
     return {f"zoo.backup.{key}": value for key, value in keys.items()}
 
 
+def start_without_store(server):
+    """An empty server would wait for a store that is away."""
+    Path(server.data_folder).mkdir(exist_ok=True)
+    Path(server.data_folder, "initialize").touch()
+    server.start()
+    return server
+
+
 def backup(*arguments, code=0, environment=None, **options):
     """Runs a subcommand, checks its exit code, and returns all its output."""
     done = zoo_server("backup", *map(str, arguments), env=os.environ | (environment or {}), **options)

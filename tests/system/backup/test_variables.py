@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from tests.system.backup.cloud import ACCOUNT, AZURE, AZURE_ENDPOINT, ENTRA, FILES, GOOGLE, KEY, POD, RSA_KEY, S3, SECRET, Cloud
-from tests.system.backup.helpers import archiving, is_warned, write
+from tests.system.backup.helpers import archiving, is_warned, start_without_store, write
 from tests.system.lib import tls
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.servers import free_port, private_network
@@ -114,9 +114,9 @@ def test_a_server_and_its_check_name_an_endpoint_without_a_scheme(cloud, start_s
         assert code == wanted_code and words in said, said
 
 
-def test_status_with_a_configuration_finds_the_warning_without_mntr(start_server):
+def test_status_with_a_configuration_finds_the_warning_without_mntr(new_server):
     keys = {"4lw.commands.whitelist": "srvr", "admin.enableServer": "true", "admin.serverPort": free_port()}
-    server = start_server(archiving("s3://bucket/zk") | keys, environment={"AWS_ENDPOINT_URL": "a"})
+    server = start_without_store(new_server(archiving("s3://bucket/zk") | keys, environment={"AWS_ENDPOINT_URL": "a"}))
     write(server)
 
     def is_degraded():

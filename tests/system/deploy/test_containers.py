@@ -311,7 +311,7 @@ def test_compose_survives_its_leader(docker):
 def test_new_data_goes_to_the_mounted_volume(docker, options, data, user):
     """Variables of another style do not lead it astray."""
     try:
-        with docker.server("-p", "2181:2181", *options.split()) as name:
+        with docker.server("-p", "2181:2181", *options.split(), style="confluent" if "/var/lib" in options else "official") as name:
             serves_kazoo(docker, name)
             assert docker.user_of_server(name) == user
         assert Path(docker.inspect("new")["Mountpoint"], data, "zoo-1").is_dir()

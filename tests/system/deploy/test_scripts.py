@@ -542,7 +542,9 @@ def test_an_image_without_the_volume_of_the_style_does_not_start_empty(image):
     confluent = {"ZOOKEEPER_CLIENT_PORT": "2181", "ZOO_SERVER_OPTS": "--check"}
     assert "use the confluent tag" in image.run(*START, code=3, IMAGE_STYLE="official", **confluent).stderr
     image.run(*START, IMAGE_STYLE="confluent", **confluent)
-    mounts = image.write("mounts", f"1 1 0:1 /volumes/mine/_data {image.folder}/var/lib/zookeeper rw")
+    mounts = image.write("mounts", f"1 1 0:1 /volumes/mine/_data {image.folder}/{CONFLUENT_DATA} rw")
+    assert "zookeeper/log, so" in image.run(*START, code=3, IMAGE_STYLE="official", ENTRYPOINT_MOUNTS=str(mounts), **confluent).stderr
+    image.write("mounts", f"1 1 0:1 /volumes/mine/_data {image.folder}/var/lib/zookeeper rw")
     image.run(*START, IMAGE_STYLE="official", ENTRYPOINT_MOUNTS=str(mounts), **confluent)
 
 

@@ -9,6 +9,7 @@ import pytest
 from tests.system.backup.helpers import wait_archived
 from tests.system.ensemble.scenario import others
 from tests.system.ensemble.writes import QUICK, check_serve, check_wait, write
+from tests.system.lib.commands import zoo_server
 from tests.system.restore.archives import archiving
 
 # The path is relative to each member's own folder.
@@ -65,7 +66,30 @@ def test_imported_member_without_its_data_volume_rejoins(new_ensemble):
         ensemble.start([1])
         names = check_serve(ensemble, ensemble.ids, names)
         ensemble.stop(1)
-    assert any(Path(log).glob("version-2/log.*"))
+    assert any(Path(log).glob("version-2.until-*/log.*"))
+
+
+@pytest.mark.system
+def test_members_that_all_lack_apaches_log_wait_until_it_is_mounted(new_ensemble):
+    ensemble = new_ensemble(config=TWO_VOLUMES)
+    names = write_beyond_a_snapshot(ensemble, ensemble.start())
+    ensemble.shut_down(1, 2, 3)
+    members = [ensemble[identity] for identity in ensemble.ids]
+    for member in members:
+        assert zoo_server("export", member.config_file, cwd=member.folder).returncode == 0
+        for folder in (member.data_folder, log_of(member)):
+            shutil.rmtree(f"{folder}/zoo-1")
+            os.unlink(f"{folder}/zoo-1.guarded")
+        os.rename(log_of(member), f"{log_of(member)}-away")
+    for _ in range(2):
+        ensemble.spawn()
+        check_wait(ensemble, ensemble.ids)
+        ensemble.kill(1, 2, 3)
+    for member in members:
+        shutil.rmtree(log_of(member))
+        os.rename(f"{log_of(member)}-away", log_of(member))
+    ensemble.start()
+    check_serve(ensemble, ensemble.ids, names)
 
 
 @pytest.mark.parametrize("remedy", ["mount", pytest.param("initialize", marks=pytest.mark.full)])

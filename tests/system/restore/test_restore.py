@@ -284,13 +284,17 @@ def test_empty_server_beside_its_archive(start_server, tmp_path):
         assert client.create("/precious").err == OK
         wait_archived(server, client.last_zxid)
     server.kill()
-    shutil.rmtree(Path(server.data_folder, "zoo-1"))
+    shutil.rmtree(server.data_folder)
     code, said = server.fails_to_start()
     assert code == 3 and "its archive has" in said and "backup restore" in said
 
 
 @pytest.mark.full
-def test_silent_store_does_not_prevent_a_first_start(start_server, tmp_path):
+def test_initialize_ends_the_wait_for_a_silent_store(new_server, tmp_path):
     os.mkfifo(tmp_path / "archive.json")
-    server = start_server(archiving(tmp_path))
+    server = new_server(archiving(tmp_path))
+    server.spawn()
     wait_for("the warning", lambda: "the store does not answer" in server.log())
+    assert not server.serves()
+    Path(server.data_folder, "initialize").touch()
+    server.wait_serving()

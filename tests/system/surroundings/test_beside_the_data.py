@@ -197,3 +197,16 @@ def test_a_byte_order_mark_does_not_lead_to_an_empty_folder(new_server):
     config = Path(server.config_file)
     config.write_bytes(b"\xef\xbb\xbf" + config.read_bytes())
     assert outcome(server) == "refused" and "byte order mark" in server.log(server.log_start)
+
+
+@pytest.mark.mounts
+def test_a_link_to_another_volume_would_not_hold_the_data(new_server, mount):
+    volume, server = Path(mount("tmpfs", 64)), new_server(SMALL)
+    shutil.copytree(apaches_folder(new_server), volume / "apache")
+    os.mkdir(server.data_folder)
+    Path(server.data_folder, "version-2").symlink_to(volume / "apache")
+    assert outcome(server) == "refused" and "as a link to one" in server.log()
+    (volume / "ours").mkdir()
+    Path(server.data_folder, "zoo-1").symlink_to(volume / "ours")
+    create(server, "/newest")
+    assert outcome(server) == "current"

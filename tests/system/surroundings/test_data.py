@@ -69,6 +69,7 @@ SCENARIOS = {
     "reset": Scenario(shell("rm -r data/version-2"), **RESET),
     "reset of the files": Scenario(shell("rm data/version-2/* log/version-2/*"), **RESET, has_log_folder=True),
     "reset of logs and snapshots": Scenario(shell("rm -f data/version-2/log.* data/version-2/snapshot.*"), **RESET),
+    "reset of dataDir and the log's files": Scenario(shell("rm -r data/* log/version-2"), **RESET, has_log_folder=True),
     "reset of everything": Scenario(shell("rm -r data/*"), "empty"),
     "provisioning": Scenario(shell("mkdir -p data/version-2 log/version-2"), "current", has_log_folder=True),
     "missing volume": Scenario(shell("mv data volume; mkdir data"), "refused", autocreate=False),
@@ -121,7 +122,25 @@ def test_rollback(new_server, tmp_path, release, has_log_folder):
     shutil.copytree(tmp_path / "data/version-2", tmp_path / "before/version-2", dirs_exist_ok=True)
     assert outcome(new_server(keys | {"dataDir": tmp_path / "before"}, releases.fetch(release).kind)) == "refused"
     command("export")(ours)
-    assert outcome(apache) == outcome(ours) == "current"
+    assert outcome(apache) == "current"
+    # zoo-1 may be outdated by now.
+    folders = [folder.rename(folder.with_name("reset")) for folder in tmp_path.glob("[dl]*/version-2")]
+    assert outcome(ours) == "refused"
+    for folder in folders:
+        folder.rename(folder.with_name("version-2"))
+    assert outcome(ours) == "current"
+
+
+@pytest.mark.apache
+def test_a_start_beside_a_running_apache_is_refused(start_server, new_server):
+    """It has another port, as in a second container."""
+    apache = start_server(SMALL, "apache")
+    ours, client = new_server({"dataDir": apache.data_folder}), Client(apache)
+    assert client.create("/old").err == OK
+    assert outcome(ours) == "refused" and "stop Apache ZooKeeper first" in ours.log()
+    assert client.create("/newest").err == OK
+    apache.kill()
+    assert outcome(ours) == "current"
 
 
 @pytest.mark.parametrize("kind", KINDS)

@@ -1,5 +1,7 @@
 """The server deletes no container that Apache 3.9 keeps."""
 
+import pytest
+
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.frames import OPEN, Op, create_body
@@ -8,6 +10,7 @@ from tests.system.lib.wait import wait_for
 CONTAINER = 4
 
 
+@pytest.mark.cc
 def test_an_old_container_that_never_had_a_child_stays(start_server, tmp_path):
     clock = Clock(tmp_path)
     clock.set(-DAY)

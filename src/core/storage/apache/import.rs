@@ -58,7 +58,9 @@ pub fn install(
         let trust = epochs.trust.max(saved.trust);
         // Save 0 as the current epoch for now. The real value is saved after the data, so that a failed import cannot
         // make the member vote as if it had the data.
-        epochs::save(disk, Epochs { accepted, current: Epoch(0), trust, ..Epochs::default() }.into())?;
+        let first =
+            Epochs { accepted, current: Epoch(0), trust, damaged_through: epochs.damaged_through, ..Epochs::default() };
+        epochs::save(disk, first.into())?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();

@@ -134,6 +134,7 @@ fn refusals() {
         ("member apache-newer guard", Refusal::OwnLost),
         ("guard empty", Refusal::EmptyBesideGuard),
         ("only-voter guard empty", Refusal::EmptyBesideGuard),
+        ("log.N reset", Refusal::Reset(vec!["marker".into()])),
         ("has-log log.N reset", Refusal::Reset(vec!["marker".into()])),
         ("member snapshot.N log.N reset initialize", Refusal::Reset(vec!["marker".into()])),
         ("both-changed", Refusal::Diverged(comparison(Decision::Unknown))),

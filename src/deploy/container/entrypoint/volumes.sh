@@ -91,11 +91,16 @@ check_hidden_volume() {
     fi
 }
 
+# Prints nothing if a mounted zoo.cfg sets no dataLogDir.
+log_in_use() {
+    local line=${lines[dataLogDir]:-dataLogDir=$log_dir}
+    if has_own_config; then value_in dataLogDir "$ZOO_CONF_DIR/zoo.cfg"; else echo "${line#*=}"; fi
+}
+
 # check_anonymous_volumes DATA_DIR: an operator who has mounted a volume expects that the data outlives the container.
 check_anonymous_volumes() {
-    local other log=${lines[dataLogDir]:-dataLogDir=$log_dir} parent=${DATA_DIRS[confluent]%/*}
-    log=${log#*=}
-    if has_own_config; then log=$(value_in dataLogDir "$ZOO_CONF_DIR/zoo.cfg"); fi
+    local other log parent=${DATA_DIRS[confluent]%/*}
+    log=$(log_in_use)
     if ! is_mounted "$1"; then
         for other in "${DATA_DIRS[@]}"; do
             if is_mounted "$other"; then say "your volume at $other is not used; the data is in $1, and ends with the container"; fi
@@ -108,14 +113,15 @@ check_anonymous_volumes() {
     fi
 }
 
-# The replaced image has an anonymous volume for the data, and only the image of the same style inherits it.
+# The replaced image has anonymous volumes for the data and the log, and only the image of the same style inherits them.
 check_image_style() {
-    local tag=${place/official/default}
+    local folder tag=${place/official/default}
     if [[ $place != "$style" || $place == bitnami || $place == "${IMAGE_STYLE:-$place}" ]]; then return; fi
-    if ! is_mounted "${named_dir:-$data_dir}" && ! has_data "${named_dir:-$data_dir}"; then
-        fail 3 "this image has no volume at $data_dir, so it would miss the data of an earlier container;" \
-            "use the $tag tag of the image, or mount a volume there"
-    fi
+    for folder in "${named_dir:-$data_dir}" "$(log_in_use)"; do
+        [[ -z $folder ]] || is_mounted "$folder" || has_data "$folder" ||
+            fail 3 "this image has no volume at $folder, so it would miss the data of an earlier container;" \
+                "use the $tag tag of the image, or mount a volume there"
+    done
 }
 
 # A failure is not final: the files may be writable anyway, for example on NFS.

@@ -10,6 +10,7 @@
 //! | [`folder_sync`] | makes the names in a folder durable |
 //! | [`owner`] | gives the files that root creates to the server's user, and hides data from other users |
 //! | [`archive_folder`] | a directory as the store of an archive |
+//! | [`lease`] | finds out whether other processes have a file open |
 //! | [`mount`] | finds out where a volume is mounted |
 //! | [`log_file`] | a text file that is rotated by size |
 //! | [`faulty`] | disk fault injection |
@@ -21,6 +22,7 @@ pub mod faulty;
 pub mod files;
 pub mod folder_sync;
 pub mod interrupts;
+pub mod lease;
 pub mod live_folder;
 pub mod log_file;
 pub mod mount;

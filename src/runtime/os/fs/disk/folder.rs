@@ -2,7 +2,6 @@
 
 use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
-use std::os::fd::AsRawFd;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -17,6 +16,7 @@ use super::error::OpenError;
 use super::lock::{FolderLock, LOCK_FILE};
 use crate::os::executor::backend::Choice;
 use crate::os::fs::folder_sync::judge;
+use crate::os::fs::lease::is_sole_opener;
 use crate::os::fs::owner::DATA_FILE_MODE;
 use crate::os::process::disk_space_of;
 
@@ -202,18 +202,6 @@ fn leads_to(path: &Path, open: &File) -> bool {
 /// Whether a file is proven to have no other name and no other reader.
 pub(super) fn is_private(file: &File) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.nlink() <= 1) && is_sole_opener(file)
-}
-
-/// Linux grants a write lease only to the sole opener of a file. The answer is `false` where leases are not allowed.
-fn is_sole_opener(file: &File) -> bool {
-    /// `F_SETSIG`, which the crate `libc` lacks.
-    const SET_SIGNAL: libc::c_int = 10;
-    // SAFETY: the descriptor is open, and these commands take an integer and touch no memory.
-    let control = |command, value: libc::c_int| unsafe { libc::fcntl(file.as_raw_fd(), command, value) } == 0;
-    // An open during the lease sends a signal. The default one would end the process, and this one is ignored.
-    control(SET_SIGNAL, libc::SIGURG)
-        && control(libc::F_SETLEASE, libc::F_WRLCK)
-        && control(libc::F_SETLEASE, libc::F_UNLCK)
 }
 
 pub(in crate::os) fn file_stat(metadata: &Metadata) -> FileStat {
