@@ -9,6 +9,7 @@ from tests.system.admin.exposition import metrics_keys, scrape
 from tests.system.admin.test_prometheus import Prometheus, printed
 from tests.system.lib.client import OK, SYSTEM_ERROR, Client
 from tests.system.lib.disks import SMALL_SEGMENTS, Promises, fill, give_room
+from tests.system.lib.servers import four_letters
 from tests.system.lib.wait import wait_for
 
 QUOTA = 4 << 20
@@ -29,6 +30,8 @@ def wait_down(server, state):
     wait_for(f"`up` names {state}", lambda: scrape(server).label_values("up", "zoo_state") == {state})
     metrics = scrape(server)
     assert metrics.value("up", zoo_state=state) == 0 and metrics.value(ERRORS) > 0
+    assert metrics.value("zoo_health_level") == 2
+    assert [four_letters(server.host, server.port, word) for word in (b"ruok", b"isro")] == [b"imok", b"rw"]
     wait_for("the errors go on growing", lambda: int(server.mntr()[f"zk_{ERRORS}"]) > metrics.value(ERRORS))
 
 
@@ -70,6 +73,7 @@ def test_prometheus_fires_the_old_rules(new_ensemble, cleanup):
         file.write(printed("alerts"))
     prometheus = cleanup.enter_context(contextlib.closing(Prometheus(ensemble, rules, is_native=False)))
     old = ['up{job="zoo"} == 0', 'jvm_memory_bytes_used / jvm_memory_bytes_max{area="heap"} > 0.8']
+    writable = "count(zoo_health_level < 2) or vector(0)"
 
     def expect(count, more):
         prometheus.wait_values("the old rules", {f"count({rule}) or vector(0)": count for rule in old} | more)
@@ -78,5 +82,6 @@ def test_prometheus_fires_the_old_rules(new_ensemble, cleanup):
     fill_memory(client := Client(ensemble[1]))
     expect(1, {f"increase({ERRORS}[1m]) > bool 0": 1, "sum(zoo:server:level)": 2, 'sum(up{job="zoo"})': 1})
     expect(1, {'count(ALERTS{alertname="ZooWritesRefused"})': 1, 'absent(ALERTS{alertname="ZooServerDown"})': 1})
+    expect(1, {writable: 0})
     assert client.delete("/0") == client.delete("/1") == OK
-    expect(0, {})
+    expect(0, {writable: 1})
