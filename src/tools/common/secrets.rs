@@ -14,6 +14,10 @@ const LOGIN: &str = r#"\b(digest:|auth:[^:]|sasl:[^:\s]*:[^:\s]*:)[^\s"]*"#;
 static LOGINS: LazyLock<Regex> = LazyLock::new(|| regex(LOGIN));
 static HINTS: LazyLock<Regex> = LazyLock::new(|| regex(&format!(r"{LOGIN}|passw|pwd|secret|token|:[^\s/]*@")));
 
+/// A whole entry of an ACL whose scheme has no secret. Anything after its permissions may be another entry.
+static PUBLIC_ENTRY: LazyLock<Regex> =
+    LazyLock::new(|| regex(r"^((world|ip|sasl):[^:;\s]*|ip:[0-9a-f.:/]+|x509:[^:;]*|auth:)(:[a-z]*)?$"));
+
 fn regex(pattern: &str) -> Regex {
     Regex::new(&format!("(?i){pattern}")).expect("the pattern is valid")
 }
@@ -23,14 +27,10 @@ pub(crate) fn is_hinted(word: &str) -> bool {
     HINTS.is_match(word)
 }
 
-/// Whether the text of an ACL may have a digest or a password. It may if its scheme is mistyped or missing.
+/// Whether the text of an ACL may have a digest or a password. It may if its scheme is mistyped or missing, or
+/// if no comma separates its entries.
 pub(crate) fn is_in_acl(text: &str) -> bool {
-    text.split(',').filter_map(|entry| entry.split_once(':')).any(|(scheme, rest)| match scheme {
-        "world" | "ip" | "x509" => false,
-        "auth" => !rest.starts_with(':'),
-        "sasl" => rest.matches(':').count() > 1,
-        _ => true,
-    })
+    text.split(',').any(|entry| entry.contains(':') && !PUBLIC_ENTRY.is_match(entry))
 }
 
 /// Masks the logins in a message that quotes a file.
@@ -59,6 +59,9 @@ mod tests {
         }
         for acl in ["world:anyone:r,digest:u:p:r", "auth:u:p:cdrwa", "sasl:u:p:r", "digets:u:p:r", "u:p"] {
             assert!(is_in_acl(acl), "{acl}");
+        }
+        for first in ["world:anyone:r", "ip:::1:r", "x509:CN=a:r", "auth::r", "sasl:bob:r"] {
+            assert!([";", " ", "|", ":", ""].iter().all(|joint| is_in_acl(&format!("{first}{joint}u:p"))), "{first}");
         }
     }
 }

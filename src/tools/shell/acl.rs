@@ -8,6 +8,7 @@ use zoo_runtime::client::{AclList, Client, Error, ErrorCode, Stat};
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::{Failure, keeper_message};
+use super::input::until_signal;
 use super::options::Parsed;
 use super::print;
 use super::screen::Form;
@@ -64,10 +65,14 @@ pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
         let stat = client.set_acl(top, &acl, version)?;
         return Ok(Answer::of(top).stat(&stat, parsed.has("s")));
     }
+    until_signal(client, || set_all(client, top, acl, version)).map(|()| Answer::of(top))
+}
+
+fn set_all(client: &Client, top: &str, acl: AclList<'static>, version: Option<i32>) -> Result<(), Failure> {
     let mut change = Change { client, acl, version, changed: 0, left: Vec::new(), causes: Vec::new() };
     let first = list(client, top).map_err(|it| match it.code {
-        None | Some(ErrorCode::NO_NODE) => it,
-        Some(_) => Failure { message: format!("{UNCHANGED}\n{}", it.message), ..it },
+        None | Some(ErrorCode::NO_NODE) if client.state().is_alive() => it,
+        _ => Failure { message: format!("{UNCHANGED}\n{}", it.message), ..it },
     });
     let mut open = vec![first?];
     while let Some(znodes) = open.pop() {
@@ -79,7 +84,7 @@ pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
             }
         }
     }
-    change.finish().map(|()| Answer::of(top))
+    change.finish()
 }
 
 /// A run of `setAcl -R`.

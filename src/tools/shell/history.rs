@@ -34,6 +34,7 @@ fn is_public(words: &[String]) -> bool {
     let Some(command) = COMMANDS.iter().find(|command| command.name == name) else {
         return command_names().any(|known| known == name)
             && ignored_by_built_in(name, rest).is_none()
+            && (name != "redo" || rest.iter().all(|word| word.parse::<usize>().is_ok()))
             && !has_hint(rest);
     };
     let Some(parsed) = command.understood(rest) else { return false };

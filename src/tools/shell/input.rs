@@ -1,13 +1,15 @@
 //! What `watch` and `lock` wait for. One such command runs at a time, and it gets the client's events and the signals.
+//! A command that changes many znodes gets only the signals.
 
 use std::io;
 use std::process::{ExitCode, ExitStatus};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread;
 use std::time::{Duration, Instant};
 
-use zoo_runtime::client::Event;
+use zoo_runtime::client::{Client, Event};
 use zoo_runtime::os::process::signal::{self, Signal, Subscription};
 
 use super::failure::Failure;
@@ -22,6 +24,8 @@ pub(super) enum Input {
 }
 
 static WAITING: Mutex<Option<Sender<Input>>> = Mutex::new(None);
+/// Takes the first signal during [`until_signal`].
+static CHANGING: Mutex<Option<Sender<Signal>>> = Mutex::new(None);
 static PATIENCE: Mutex<Duration> = Mutex::new(Duration::ZERO);
 /// A signal handler cannot be removed, so it stays, and ends the process while no command waits.
 static SIGNALS: OnceLock<io::Result<Subscription>> = OnceLock::new();
@@ -36,15 +40,7 @@ pub(super) struct Inbox {
 
 impl Inbox {
     pub(super) fn open() -> Result<Self, Failure> {
-        let react = |signal| {
-            if signal == Signal::Interrupt { &IS_INTERRUPTED } else { &IS_TERMINATED }.store(true, Ordering::Relaxed);
-            set_patience(Duration::ZERO);
-            if !deliver(Input::Signal(signal)) {
-                signal::die_of(signal);
-            }
-        };
-        let subscription = SIGNALS.get_or_init(|| signal::subscribe(react));
-        subscription.as_ref().map_err(|error| format!("cannot handle signals: {error}"))?;
+        handle_signals()?;
         let (sender, receiver) = mpsc::channel();
         *waiting() = Some(sender.clone());
         Ok(Self { sender, receiver })
@@ -80,6 +76,52 @@ impl Drop for Inbox {
     fn drop(&mut self) {
         *waiting() = None;
     }
+}
+
+fn handle_signals() -> Result<(), Failure> {
+    let react = |signal| {
+        if signal == Signal::Interrupt { &IS_INTERRUPTED } else { &IS_TERMINATED }.store(true, Ordering::Relaxed);
+        set_patience(Duration::ZERO);
+        let is_taken = changing().take().is_some_and(|sender| sender.send(signal).is_ok());
+        if !is_taken && !deliver(Input::Signal(signal)) {
+            signal::die_of(signal);
+        }
+    };
+    let subscription = SIGNALS.get_or_init(|| signal::subscribe(react));
+    subscription.as_ref().map(drop).map_err(|error| format!("cannot handle signals: {error}").into())
+}
+
+/// Runs a change of many znodes. A signal closes the client, so that `change` fails and says what it has left. The shell
+/// then ends. A second signal ends it at once.
+pub(super) fn until_signal<T>(client: &Client, change: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    /// Also ends the waiting thread after a panic.
+    struct Armed;
+    impl Drop for Armed {
+        fn drop(&mut self) {
+            *changing() = None;
+        }
+    }
+    handle_signals()?;
+    let (sender, receiver) = mpsc::channel();
+    *changing() = Some(sender);
+    let (result, signal) = thread::scope(|scope| {
+        let armed = Armed;
+        let closer = scope.spawn(move || receiver.recv().ok().inspect(|_| client.close()));
+        let result = change();
+        drop(armed);
+        (result, closer.join().expect("the thread does not panic"))
+    });
+    let Some(signal) = signal else { return result };
+    IS_TERMINATED.store(true, Ordering::Relaxed);
+    let message = match result {
+        Ok(_) => format!("The change is complete, but {} ends the shell.", signal.name()),
+        Err(left) => format!("{}\n{} has stopped the command. The change is incomplete.", left.message, signal.name()),
+    };
+    Err(Failure::from(message).exit(exit_code(signal.number())))
+}
+
+fn changing() -> MutexGuard<'static, Option<Sender<Signal>>> {
+    CHANGING.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn waiting() -> MutexGuard<'static, Option<Sender<Input>>> {

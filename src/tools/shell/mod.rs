@@ -181,7 +181,7 @@ impl Shell {
     /// Reads and runs commands from a file or pipe.
     fn read_lines(&mut self) -> Result<(), ReadlineError> {
         let stops_at_failure = !self.invocation.keep_going && !self.invocation.zkcli && !io::stdin().is_terminal();
-        for (line, number) in Script::new(io::stdin().lock()).zip(1..) {
+        for (line, number) in Script::new(io::stdin().lock(), self.invocation.zkcli).zip(1..) {
             self.take_line(&line.map_err(|error| io::Error::new(error.kind(), format!("line {number}: {error}")))?);
             if stops_at_failure && self.last != 0 {
                 self.screen.notice(format!("The script stops at line {number}. --keep-going would continue it."));

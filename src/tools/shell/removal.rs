@@ -2,11 +2,12 @@
 
 use std::num::NonZeroUsize;
 
-use zoo_runtime::client::{Client, Error, ErrorCode, ErrorKind, Stat};
+use zoo_runtime::client::{Client, ConnectionState, Error, ErrorCode, ErrorKind, Stat};
 
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
+use super::input::until_signal;
 use super::options::Parsed;
 use super::walk::{Listed, list};
 use crate::common::copy::{is_same_znode, listed};
@@ -18,10 +19,17 @@ pub(super) fn delete_all(context: &Context<'_>, parsed: &Parsed) -> Result<Answe
     let batch_len = parsed.value("b").map(batch_len).transpose()?;
     // As in zkCli, a missing znode is an error.
     let (_, before) = client.get_nullable(top)?;
+    until_signal(client, || delete(client, top, batch_len, &before))
+}
+
+fn delete(client: &Client, top: &str, batch_len: Option<NonZeroUsize>, before: &Stat) -> Result<Answer, Failure> {
     let deleted = batch_len.map_or_else(|| client.delete_recursive(top), |len| client.delete_in_batches(top, len));
     let Err(error) = deleted else { return Ok(Answer::default()) };
+    if client.state() == ConnectionState::Closed {
+        return Err(format!("Any part of {top} may be left.").into());
+    }
     // No request is repeated, because the znodes that exist by now may be another client's new ones.
-    let left = match left(client, top, &before) {
+    let left = match left(client, top, before) {
         Err(failure) if failure.code == Some(ErrorCode::NO_NODE) => return Ok(Answer::default()),
         Err(failure) => format!("Any part of {top} may be left. It cannot be listed: {}", failure.message),
         Ok(left) => left,

@@ -14,11 +14,20 @@ pub(super) struct Script<R> {
     /// `None` after the end.
     decoder: Option<Decoder>,
     follows_return: bool,
+    bytes_read: usize,
+    /// Whether an invalid byte becomes U+FFFD, as in zkCli.
+    is_lossy: bool,
 }
 
 impl<R: BufRead> Script<R> {
-    pub(super) fn new(input: R) -> Self {
-        Self { bytes: input.bytes(), decoder: Some(UTF_8.new_decoder()), follows_return: false }
+    pub(super) fn new(input: R, is_lossy: bool) -> Self {
+        Self {
+            bytes: input.bytes(),
+            decoder: Some(UTF_8.new_decoder()),
+            follows_return: false,
+            bytes_read: 0,
+            is_lossy,
+        }
     }
 
     fn read_line(&mut self) -> io::Result<Option<String>> {
@@ -29,19 +38,28 @@ impl<R: BufRead> Script<R> {
             piece.clear();
             let (_, _, has_errors) = decoder.decode_to_string(byte.as_slice(), &mut piece, byte.is_none());
             let refuse = |problem: String| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
-            match piece.as_str() {
-                _ if has_errors => return refuse(format!("it is not valid {}", decoder.encoding().name())),
-                _ if byte.is_none() => return Ok(Some(line).filter(|line| !line.is_empty())),
-                "" => continue,
-                "\0" => return refuse("it has a NUL character, as in UTF-16 without a byte order mark".to_owned()),
-                "\n" if self.follows_return => {}
-                "\n" | "\r" => {
-                    (self.decoder, self.follows_return) = (Some(decoder), piece == "\r");
-                    return Ok(Some(line));
-                }
-                letter => line += letter,
+            self.bytes_read += 1;
+            // A command begins with an ASCII letter, which has a zero byte in UTF-16. A later NUL is data.
+            if byte == Some(0) && self.bytes_read <= 2 {
+                return refuse("it has a NUL character, as in UTF-16 without a byte order mark".to_owned());
+            } else if has_errors && !self.is_lossy {
+                return refuse(format!("it is not valid {}", decoder.encoding().name()));
             }
-            self.follows_return = false;
+            // Only the last letter of a piece can end the line.
+            for letter in piece.chars() {
+                let follows_return = std::mem::replace(&mut self.follows_return, letter == '\r');
+                match letter {
+                    '\n' if follows_return => {}
+                    '\n' | '\r' => {
+                        self.decoder = Some(decoder);
+                        return Ok(Some(line));
+                    }
+                    _ => line.push(letter),
+                }
+            }
+            if byte.is_none() {
+                return Ok(Some(line).filter(|line| !line.is_empty()));
+            }
         }
     }
 }
@@ -63,7 +81,7 @@ mod tests {
         let text = "\u{feff}ä\r\n\r\nb\rc\n\n\u{10a}";
         let utf_16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for bytes in [text.as_bytes(), &utf_16] {
-            let lines: Vec<_> = Script::new(bytes).map(|line| line.expect("valid text")).collect();
+            let lines: Vec<_> = Script::new(bytes, false).map(|line| line.expect("valid text")).collect();
             assert_eq!(lines, ["ä", "", "b", "c", "", "\u{10a}"]);
         }
     }

@@ -1,6 +1,8 @@
 """A command that changes many znodes spares another client's new ones. It is complete, or says what it has left."""
 
 import json
+import signal
+import subprocess
 
 import pytest
 
@@ -9,6 +11,7 @@ from tests.system.clients.test_shell_scripts import ALICE, script, shell
 from tests.system.lib.client import NO_AUTH, OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import READ, Op
+from tests.system.lib.servers import zoo_binary
 from tests.system.restore.archives import succeeds
 
 AS_ALICE, CLOSED = ("--auth", "digest:alice:secret"), f"{ALICE}:cdrwa"
@@ -154,3 +157,22 @@ def test_the_servers_go_away(server, interpose, command, tmp_path):
     }[command]
     done = shell(interpose([write], path, loses_reply=True, ends_all=True), *IMPATIENT, command, *words, code=1)
     assert left(done) == expected and (expected or "Any part of /a may be left" in done.stderr), done
+
+
+@pytest.mark.parametrize(
+    ("command", "sign"), [("setAcl", signal.SIGINT), ("setAcl", signal.SIGTERM), ("deleteall", signal.SIGINT), ("loadtree", signal.SIGTERM)]
+)
+def test_a_signal_reports_what_is_left(server, interpose, command, sign, tmp_path):
+    script(server, "create -p /a/b/c", "setAcl /a/b world:anyone:dra", f"savetree /a {tmp_path}/file")
+    write, path, words, expected = {
+        "setAcl": (Op.SET_ACL, "\x04/a/b", f"-R /a {CLOSED}", "old ACL:\n    /a\n    /a/b\n"),
+        "loadtree": (Op.SET_ACL, "/copy/b", f"{tmp_path}/file /copy", "\n    /copy/b\n"),
+        "deleteall": (Op.MULTI, "/a/b/c", "/a -b 1", "Any part of /a may be left"),
+    }[command]
+    # Without its server, the command cannot finish before it takes the signal.
+    relay = interpose([write], path, lambda: process.send_signal(sign), loses_reply=True, ends_all=True)
+    pipes = dict(stdin=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+    with subprocess.Popen([zoo_binary(), "shell", "--server", relay.address, "--keep-going"], **pipes) as process:
+        said = process.communicate(f"{command} {words}\ncreate /later\n", timeout=60)[1]
+    assert expected in said and said.endswith(f"{sign.name} has stopped the command. The change is incomplete.\n"), said
+    assert process.returncode == (-sign if sign == signal.SIGINT else 128 + sign) and not Client(server).exists("/later")

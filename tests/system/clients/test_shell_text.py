@@ -84,6 +84,18 @@ def test_each_kind_of_file_in_each_form(server, tmp_path):
             assert code != 0 and cause in error and data == clean[-1], (words, error)
 
 
+def test_odd_bytes_in_a_script(server):
+    def run(line, *options):
+        done = zoo_server("shell", "--server", server.address, *options, input=line + b"\nsync /\n", text=False)
+        return done.returncode, Client(server).get("/").data
+
+    assert run(b"set / a\0b") == (0, b"a\0b") and run(b"set / c\0d", "--zkcli") == (0, b"c\0d")
+    assert run(b"set / caf\xe9") == (1, b"c\0d")
+    assert run(b"set / caf\xe9", "--zkcli") == (0, "caf\ufffd".encode())
+    for encoding in "utf-16-le", "utf-16-be":
+        assert run("set / x".encode(encoding), "--zkcli") == (1, "caf\ufffd".encode())
+
+
 def test_no_line_of_a_file_of_members_is_skipped(server, tmp_path):
     file, members = tmp_path / "members", "server.1=127.0.0.1:1:2;3\n# a comment\nversion=1\n"
     for content, answer in [
@@ -139,8 +151,12 @@ SECRET_LINES = [
     "addauth digest bob hunter2",
     "addauth digest bob -hunter2",
     "bob:hunter2",
+    "redo bob:hunter2",
     "hunter2",
     *(f"setAcl /a {acl}" for acl in ("digest:bob:hunter2", "digets:bob:hunter2:r", "auth:bob:hunter2:cdrwa", "bob:a,hunter2")),
+    "setAcl /a ip:127.0.0.1:cdrwa;digest:bob:hunter2:r",
+    "setAcl /a 'world:anyone:cdrwa digest:bob:hunter2:r'",
+    "create /d data x509:CN=a:r;bob:hunter2",
     "setAcl /a digest:bob:my hunter2 word:r",
     "create /b data digest:bob:hunter2:r",
     "create /c digest:bob:hunter2:r",

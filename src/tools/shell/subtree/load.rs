@@ -13,6 +13,7 @@ use crate::common::units::counted;
 use crate::shell::answer::Answer;
 use crate::shell::context::Context;
 use crate::shell::failure::Failure;
+use crate::shell::input::until_signal;
 use crate::shell::options::Parsed;
 
 const REPEAT: &str = "A part may be written. Remove the cause, and run the command again. If you may not read all of \
@@ -45,7 +46,8 @@ pub(in crate::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<A
         context.screen.remark(format!("Would create {}, and change {changed}", counted(created, "znode")));
         return Ok(plan.lines().fold(answer, Answer::line));
     }
-    apply(client, top, &plan).map_err(|it| Failure { message: format!("{}\n{REPEAT}", it.message), ..it })?;
+    let advise = |it: Failure| Failure { message: format!("{}\n{REPEAT}", it.message), ..it };
+    until_signal(client, || apply(client, top, &plan).map_err(advise))?;
     context.screen.notice(format!("Created {}, and changed {changed}", counted(created, "znode")));
     Ok(answer)
 }
