@@ -2,6 +2,7 @@
 # Apache ZooKeeper's zkCli.sh: zkCli.sh [--config DIR] [-server HOST:PORT] [COMMAND]
 
 ZOOBINDIR=$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")
+zoo_is_client=1
 # shellcheck source=src/deploy/bin/zkEnv.sh
 . "$ZOOBINDIR/zkEnv.sh" || exit
 

@@ -34,7 +34,7 @@ elif [[ -z $ZOOCFGDIR && -r /etc/default/zoo-server ]]; then
 fi
 ZOOCFGDIR=${ZOOCFGDIR:-/etc/zoo-server}
 
-# Bash goes on after a command that fails. The server judges this record, and does not start if flags may be lost.
+# Bash goes on after a command that fails. The server or the shell judges this record, and ends if flags may be lost.
 zoo_record() {
     if [[ $3 == @(.|source)\ * ]]; then
         # A function that ends with this command fails with it.
@@ -47,20 +47,30 @@ zoo_record() {
 ZOO_FAILURES=
 set -E
 trap 'zoo_record "$?" "$_" "$BASH_COMMAND" "$LINENO"' ERR
-# Bash's own messages quote the scripts, which may contain passwords.
-exec 63>&2
+# The error output may quote passwords, so it goes to a file without a name. If there is none, any output is assumed.
+exec 63>&2 62>/dev/null
+if [[ -e $ZOOCFGDIR/zookeeper-env.sh || -e $ZOOCFGDIR/java.env ]]; then
+    zoo_errors=$(mktemp -p /dev/shm 2>/dev/null || mktemp 2>/dev/null) || zoo_errors=
+    [[ -z $zoo_errors ]] || { exec 62>"$zoo_errors" && rm -f "$zoo_errors"; }
+fi
 trap 'echo "${0##*/}: $ZOOCFGDIR/$script ends the shell; find the line with bash -x" >&63' EXIT
 # shellcheck source=/dev/null
 for script in zookeeper-env.sh java.env; do
     [[ -e $ZOOCFGDIR/$script ]] || continue
-    # A server that started without these flags might lack its protection.
-    if [[ $1 == *start* ]] && ! "$BASH" -O extglob -n -- "$ZOOCFGDIR/$script" 2>/dev/null; then
+    # Without these flags, a server might lack its protection, and a client its TLS.
+    if [[ $1 == *start* || -n ${zoo_is_client-} ]] && ! "$BASH" -O extglob -n -- "$ZOOCFGDIR/$script" 2>/dev/null; then
         trap - EXIT
         fail "cannot read $ZOOCFGDIR/$script, or it has a syntax error. It must be readable UTF-8 with Unix line ends; check it with bash -n"
     fi
-    . "$ZOOCFGDIR/$script" 2>/dev/null
+    . "$ZOOCFGDIR/$script" 2>&62
 done
-exec 63>&-
+if [[ -s /dev/fd/62 || -z ${zoo_errors-unused} ]]; then
+    # The status 0 lets the server or the shell log this warning.
+    ZOO_FAILURES+=0$'\x1f'$ZOOCFGDIR$'\x1f\x1f\x1e'
+    [[ -n ${zoo_is_client-} ]] ||
+        echo "${0##*/}: $ZOOCFGDIR: a script in this folder has printed errors, so flags may be missing; run it with bash to see them" >&2
+fi
+exec 62>&- 63>&-
 trap - ERR EXIT
 # The server would otherwise run both files again.
 export ZOO_SOURCED_DIR=$ZOOCFGDIR ZOO_FAILURES

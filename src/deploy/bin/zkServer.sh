@@ -59,11 +59,15 @@ has_ended() {
     ! kill -0 "$1" 2>/dev/null || [[ $(cat "/proc/$1/status" 2>/dev/null) == *$'State:\tZ'*$'Threads:\t1\n'* ]]
 }
 
-start() {
-    local pid
+require_data_dir() {
     [[ -n $data_dir ]] || fail "$ZOOCFG does not set dataDir"
     [[ -d $data_dir/version-2 || -d $data_dir/zoo-1 || -z $ZOO_DATADIR_AUTOCREATE_DISABLE ]] ||
         fail "$data_dir/version-2 is missing; mount the volume, or create that folder for a new server"
+}
+
+start() {
+    local pid
+    require_data_dir
     echo -n "Starting zookeeper ... "
     if pid=$(running_pid); then
         echo "already running as process $pid."
@@ -111,6 +115,16 @@ stop() {
     echo STOPPED
 }
 
+# A server must not stop for a configuration that cannot start. An unknown key or an unreachable archive is no obstacle.
+restart() {
+    local said
+    require_data_dir
+    said=$("${server[@]}" --check --allow-unknown-keys -D zoo.backup.store= 2>&1 </dev/null) ||
+        fail "nothing was stopped, because the server would not start again:"$'\n'"$said"
+    stop
+    start
+}
+
 # Prints a text field of the report from `zoo-server status --json`. The server's fields follow those of the verdict.
 reported() {
     sed -n -E "s/^ {6}\"$1\": \"(.*)\",?\$/\1/p" <<<"$report"
@@ -137,7 +151,7 @@ case $1 in
     # Apache's server logs to standard output, and some users of Testcontainers read only that stream.
     start-foreground) configure "$2"; exec "${server[@]}" 2>&1 ;;
     stop) configure "$2"; stop ;;
-    restart) configure "$2"; stop; start ;;
+    restart) configure "$2"; restart ;;
     status) configure "$2"; status ;;
     print-cmd)
         configure "$2"

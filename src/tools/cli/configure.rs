@@ -1,6 +1,5 @@
 //! Builds the server's configuration and options from the command line, the environment and the machine.
 
-use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
@@ -11,7 +10,7 @@ use zoo_runtime::server::options::Options;
 use super::failure::Failure;
 use super::{fault, machine};
 use crate::common::setting::parse_setting;
-use crate::config::{self, Config, ConfigError, Source, Variables};
+use crate::config::{self, Config, ConfigError, Source, environment};
 
 /// The arguments that select the server's configuration for `import`, `export` and `discard`.
 #[derive(Args, Clone, Debug)]
@@ -31,13 +30,6 @@ pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure
     log_notices(&config);
     let options = server_options(&config);
     Ok((config, options))
-}
-
-/// The variables of the environment. As in Java, a byte that is not UTF-8 spoils only its own flag: the others may
-/// protect the data.
-pub(super) fn environment() -> Variables {
-    let entry = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.to_string_lossy().into()));
-    std::env::vars_os().filter_map(entry).collect()
 }
 
 /// Warns about unknown and ignored keys.

@@ -12,7 +12,7 @@ use zoo_runtime::tls::Connector;
 
 use super::setting::parse_setting;
 use super::{election, restart};
-use crate::config::{ClientSettings, ConfigError, OwnPort, TlsBuilder};
+use crate::config::{self, CLIENT_VARIABLES, ClientSettings, ConfigError, Notices, OwnPort, TlsBuilder};
 
 const AUTH_USAGE: &str = "use digest:USER:PASSWORD, sasl:USER:PASSWORD, x509 or ip";
 
@@ -138,10 +138,22 @@ impl Credentials {
     }
 }
 
+fn java_flags() -> [(&'static str, String); CLIENT_VARIABLES.len()] {
+    CLIENT_VARIABLES.map(|name| (name, variables::lossy(name).unwrap_or_default()))
+}
+
 impl ConnectArgs {
     /// Reads the files. The error describes the problem.
     pub(crate) fn credentials(&self) -> Result<Credentials, String> {
-        self.load(ClientSettings::connector)
+        self.load(&java_flags(), ClientSettings::connector)
+    }
+
+    /// Like [`Self::credentials`], with the flags from the scripts that `zkCli.sh` has found.
+    pub(crate) fn zkcli_credentials(&self) -> Result<Credentials, String> {
+        let mut notices = Notices::default();
+        let flags = config::zkcli_flags(&config::environment(), &mut notices.0).map_err(|error| error.to_string())?;
+        notices.lines().iter().for_each(|line| tracing::warn!(target: "client", "{line}"));
+        self.load(&flags, ClientSettings::connector)
     }
 
     /// The address of this machine's own server, and the credentials for it. The kind of its port decides on TLS, and the
@@ -152,19 +164,17 @@ impl ConnectArgs {
             Some(host) if host.zone == 0 => host.ip.to_string(),
             Some(host) => format!("{}%{}", host.ip, host.zone),
         };
-        let credentials =
-            self.load(|settings| stores.as_ref().map(|stores| settings.own_connector(stores)).transpose())?;
+        let credentials = self
+            .load(&java_flags(), |settings| stores.as_ref().map(|stores| settings.own_connector(stores)).transpose())?;
         Ok((HostPort { host, port: listen.port }, credentials))
     }
 
     fn load(
         &self,
+        flags: &[(&str, String)],
         connector: impl FnOnce(&mut ClientSettings) -> Result<Option<Connector>, ConfigError>,
     ) -> Result<Credentials, String> {
-        // zkCli's Java gets these variables, in this order.
-        let names = ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "CLIENT_JVMFLAGS", "JVMFLAGS", "_JAVA_OPTIONS"];
-        let flags = names.map(|name| (name, variables::lossy(name).unwrap_or_default()));
-        let mut settings = self.builder().settings(&flags).map_err(|error| error.to_string())?;
+        let mut settings = self.builder().settings(flags).map_err(|error| error.to_string())?;
         let (tls, auth) = (connector(&mut settings).map_err(|error| error.to_string())?, self.auth()?);
         let password = auth.as_ref().filter(|(scheme, _)| scheme == "sasl").and_then(|(_, both)| both.split_once(':'));
         if tls.is_none() && self.no_hostname_check {

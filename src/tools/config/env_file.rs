@@ -3,9 +3,11 @@
 //!
 //! No message quotes a script or its output, because both may contain passwords.
 
+mod mentions;
 mod slips;
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fmt::Display;
 use std::path::{self, Path, PathBuf};
 use std::process::Command;
@@ -17,16 +19,18 @@ use zoo_runtime::os::process::script_user::ScriptUser;
 
 use super::error::{ConfigError, ErrorKind, Location};
 use super::notices::{Notice, NoticeKind};
-pub(super) use slips::Mention;
+pub(super) use mentions::Mention;
 
 /// The scripts that set environment variables, in the order in which `zkEnv.sh` reads them.
 const NAMES: [&str; 2] = ["zookeeper-env.sh", "java.env"];
 
 /// The environment variables that hold JVM flags. A later one overrides an earlier one. Java itself reads those with
-/// `JAVA` in their names, `zkServer.sh` passes those with `JVMFLAGS`, and Kafka's scripts pass the others.
-pub(super) const VARIABLES: [&str; 12] = [
+/// `JAVA` in their names, `zkServer.sh` passes those with `JVMFLAGS`, Debian's service passes [`DEBIAN_VARIABLES`], and
+/// Kafka's scripts pass the others.
+pub(super) const VARIABLES: [&str; 14] = [
     "JAVA_TOOL_OPTIONS",
     "JDK_JAVA_OPTIONS",
+    DEBIAN_OPTIONS,
     "EXTRA_ARGS",
     "KAFKA_HEAP_OPTS",
     "KAFKA_JVM_PERFORMANCE_OPTS",
@@ -36,11 +40,14 @@ pub(super) const VARIABLES: [&str; 12] = [
     "KAFKA_OPTS",
     "SERVER_JVMFLAGS",
     "JVMFLAGS",
+    DEBIAN_MAIN,
     "_JAVA_OPTIONS",
 ];
 
-/// The variable that only Debian's service passes to Java.
-pub(super) const DEBIAN_VARIABLE: &str = "JAVA_OPTS";
+/// The variables that count only in Debian's scripts. The second has flags before the name of the main class.
+pub(super) const DEBIAN_VARIABLES: [&str; 2] = [DEBIAN_OPTIONS, DEBIAN_MAIN];
+pub(super) const DEBIAN_OPTIONS: &str = "JAVA_OPTS";
+pub(super) const DEBIAN_MAIN: &str = "ZOOMAIN";
 
 /// Debian's script next to zoo.cfg. With zoo.cfg in [`DEBIAN_FOLDER`], the service then loads [`DEBIAN_DEFAULTS`].
 const DEBIAN_NAME: &str = "environment";
@@ -64,6 +71,10 @@ const SOURCED_FOLDER: &str = "ZOO_SOURCED_DIR";
 
 /// The variable that [`RECORDER`] fills.
 const FAILURES: &str = "ZOO_FAILURES";
+
+/// Stands for the error output of the scripts. `zkEnv.sh` has the same words.
+const PRINTED_ERRORS: &str =
+    "a script in this folder has printed errors, so flags may be missing; run it with bash to see them";
 
 /// Enough for a slow DNS lookup, and less than systemd waits for a start.
 const TIME_MAX: Duration = Duration::from_secs(20);
@@ -101,10 +112,22 @@ builtin printf >&63 '%s\0' values"#;
 /// Variables of the environment by name.
 pub type Variables = BTreeMap<String, String>;
 
+/// The variables of the environment. As in Java, a byte that is not UTF-8 spoils only its own flag: the others may
+/// protect the data.
+pub(crate) fn environment() -> Variables {
+    let entry = |(name, value): (OsString, OsString)| Some((name.into_string().ok()?, value.to_string_lossy().into()));
+    std::env::vars_os().filter_map(entry).collect()
+}
+
 /// What some scripts have left.
 pub(super) struct Outcome {
     pub(super) variables: Variables,
     pub(super) mentions: Vec<Mention>,
+}
+
+/// The folder whose scripts `zkEnv.sh` has run.
+pub(super) fn sourced_folder(environment: &Variables) -> Option<&Path> {
+    environment.get(SOURCED_FOLDER).filter(|sourced| !sourced.is_empty()).map(Path::new)
 }
 
 /// Runs the scripts of [`NAMES`] in `folder`. Without a script, no shell runs. Also checks those that `zkEnv.sh` has run.
@@ -113,7 +136,7 @@ pub(super) fn apache(
     environment: &Variables,
     notices: &mut Vec<Notice>,
 ) -> Result<Outcome, ConfigError> {
-    let sourced = environment.get(SOURCED_FOLDER).filter(|sourced| !sourced.is_empty()).map(Path::new);
+    let sourced = sourced_folder(environment);
     let scripts_in = |folder: Option<&Path>| find(folder.into_iter().flat_map(|it| NAMES.map(|name| it.join(name))));
     let (done, pending) = (scripts_in(sourced)?, scripts_in(Some(folder).filter(|it| Some(*it) != sourced))?);
     let mentions = mentions(&[done, pending.clone()].concat())?;
@@ -170,9 +193,7 @@ fn run(scripts: &[PathBuf], environment: &Variables, notices: &mut Vec<Notice>) 
         notice(format!("ran{as_user} and without root's other variables, because not only root can change it"));
     }
     if printed.has_errors {
-        notice(
-            "a script in this folder has printed errors, so flags may be missing; run it with bash to see them".into(),
-        );
+        notice(PRINTED_ERRORS.to_owned());
     }
     let variables = read_report(&String::from_utf8_lossy(&printed.output), scripts, &as_user)?;
     slips::judge(&variables[FAILURES], &as_user, notices)?;
@@ -199,7 +220,7 @@ fn find(candidates: impl IntoIterator<Item = PathBuf>) -> Result<Vec<PathBuf>, C
 }
 
 fn reported() -> impl Iterator<Item = &'static str> {
-    VARIABLES.into_iter().chain([DEBIAN_VARIABLE, CLIENT_VARIABLE, JMX_PORT, HEAP, NO_AUTOCREATE, FAILURES])
+    VARIABLES.into_iter().chain([CLIENT_VARIABLE, JMX_PORT, HEAP, NO_AUTOCREATE, FAILURES])
 }
 
 fn bash(scripts: &[PathBuf], environment: &Variables, is_other_user: bool) -> Command {
@@ -245,7 +266,7 @@ mod tests {
     #[test]
     fn the_start_script_records_failures_in_the_same_way() {
         let script = include_str!("../../deploy/bin/zkEnv.sh");
-        assert!(script.contains(RECORDER));
-        assert!(VARIABLES.iter().all(|name| script.contains(name)));
+        assert!(script.contains(RECORDER) && script.contains(PRINTED_ERRORS));
+        assert!(VARIABLES.iter().all(|name| *name == DEBIAN_MAIN || script.contains(name)));
     }
 }

@@ -10,13 +10,15 @@
 use std::path::Path;
 
 use super::env_file::{
-    self, CLIENT_VARIABLE, DEBIAN_VARIABLE, HEAP, JMX_PORT, Mention, NO_AUTOCREATE, Outcome, VARIABLES, Variables,
+    self, CLIENT_VARIABLE, DEBIAN_MAIN, DEBIAN_OPTIONS, DEBIAN_VARIABLES, HEAP, JMX_PORT, Mention, NO_AUTOCREATE,
+    Outcome, VARIABLES, Variables,
 };
 use super::error::{ConfigError, ErrorKind, Location};
 use super::flag_words::{damage, words};
 use super::key::{Flag, Key, Protection};
 use super::notices::{Notice, NoticeKind};
 use super::settings::{Setting, Settings};
+use super::tls::client::SECURE;
 use super::{jvm_security, keys, protections, spelling};
 
 /// JVM flags that limit the heap.
@@ -38,8 +40,8 @@ const MONITORING_TEXT: &str = "ignored, this server has no Java agents and no JM
 /// The JVM flags from the environment and the scripts next to zoo.cfg.
 pub(super) struct Flags {
     all: Vec<Word>,
-    /// The flags that the operator has written, but that may not have reached `all`.
-    mentions: Vec<Mention>,
+    /// The flags that the operator has written, but that have reached no variable that counts.
+    lost: Vec<Mention>,
     /// The warning for a server without `zoo.memory`, if the operator has limited Java's heap.
     pub(super) heap_limit: Option<Notice>,
 }
@@ -52,6 +54,90 @@ struct Word {
     number: usize,
 }
 
+/// What the scripts in a folder have left.
+struct Scripts {
+    debian: Option<(Location, Outcome)>,
+    apache: Outcome,
+}
+
+impl Scripts {
+    fn run(environment: &Variables, folder: Option<&Path>, notices: &mut Vec<Notice>) -> Result<Self, ConfigError> {
+        let Some(folder) = folder else {
+            return Ok(Self { debian: None, apache: Outcome { variables: environment.clone(), mentions: Vec::new() } });
+        };
+        let debian = env_file::debian(folder, environment, notices)?;
+        Ok(Self { debian, apache: env_file::apache(folder, environment, notices)? })
+    }
+
+    /// The values of a variable that Java would get. A later one overrides an earlier one.
+    fn values(&self, name: &'static str) -> impl Iterator<Item = (&String, Location)> {
+        let debian = self.debian.iter().map(|(place, outcome)| (outcome, place.clone()));
+        let apache = (!DEBIAN_VARIABLES.contains(&name)).then_some((&self.apache, Location::Environment(name)));
+        let values = debian.chain(apache).filter_map(move |(it, place)| Some((it.variables.get(name)?, place)));
+        values.filter(|(value, _)| !value.is_empty())
+    }
+
+    fn words(&self, name: &'static str) -> impl Iterator<Item = Word> {
+        self.values(name).flat_map(move |(value, place)| {
+            let flags = words(value, name).into_iter();
+            let flags = flags.take_while(move |word| name != DEBIAN_MAIN || !word.starts_with("org.apache."));
+            flags.zip(1..).map(move |(text, number)| Word { text, place: place.clone(), number })
+        })
+    }
+
+    /// The flags that do not reach the program for which they are written.
+    fn lost(&self) -> Vec<Mention> {
+        let all = |names: &[&'static str]| names.iter().flat_map(|name| self.words(name)).collect::<Vec<_>>();
+        let (server, client) = (all(&VARIABLES), all(&CLIENT_VARIABLES));
+        // Other programs use this variable too.
+        let foreign = self.apache.variables.get(DEBIAN_OPTIONS).map(|value| words(value, DEBIAN_OPTIONS));
+        let meant = foreign.into_iter().flatten().filter(|flag| flag.starts_with("-Dzookeeper."));
+        let meant = meant.map(|flag| Mention {
+            flag,
+            place: Location::Environment(DEBIAN_OPTIONS),
+            variable: None,
+            is_optional: false,
+        });
+        let outcomes = self.debian.iter().map(|(_, outcome)| outcome).chain([&self.apache]);
+        let mentions = outcomes.flat_map(|outcome| outcome.mentions.iter().cloned()).chain(meant);
+        let has_arrived = |mention: &Mention| {
+            let is_in = |words: &[Word]| words.iter().any(|word| mention.matches(&word.text));
+            match mention.variable {
+                Some(CLIENT_VARIABLE) => is_in(&client),
+                Some(_) => is_in(&server),
+                None => is_in(&server) || is_in(&client),
+            }
+        };
+        mentions.filter(|mention| !has_arrived(mention)).collect()
+    }
+}
+
+/// The variables that zkCli's Java gets, in their order.
+pub(crate) const CLIENT_VARIABLES: [&str; 5] =
+    ["JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", CLIENT_VARIABLE, "JVMFLAGS", "_JAVA_OPTIONS"];
+
+/// The values of [`CLIENT_VARIABLES`] under `zkCli.sh`. Its scripts must pass the same checks as for a server.
+pub(crate) fn zkcli_flags(
+    environment: &Variables,
+    notices: &mut Vec<Notice>,
+) -> Result<Vec<(&'static str, String)>, ConfigError> {
+    let scripts = Scripts::run(environment, env_file::sourced_folder(environment), notices)?;
+    for Mention { flag, place, is_optional, .. } in scripts.lost() {
+        let Some((key, _)) = property(&flag).filter(|(key, value)| *key == SECURE.name && *value != "false") else {
+            continue;
+        };
+        let problem = "this flag does not reach the client";
+        if !is_optional {
+            let advice = "add it to CLIENT_JVMFLAGS, and check that no later line replaces that variable";
+            return Err(ConfigError::new(ErrorKind::Unprotected, problem, advice).key(key).at(Some(place)));
+        }
+        let (key, text) = (key.to_owned(), problem.to_owned());
+        notices.push(Notice { kind: NoticeKind::Different, key, place: Some(place), text });
+    }
+    let values = |name| scripts.values(name).map(move |(value, _)| (name, value.clone()));
+    Ok(CLIENT_VARIABLES.into_iter().flat_map(values).collect())
+}
+
 impl Flags {
     /// Computes the flags that Apache's scripts would pass to Java. Variables come from `environment`, but assignments in
     /// the scripts next to zoo.cfg override them.
@@ -60,23 +146,17 @@ impl Flags {
         folder: Option<&Path>,
         notices: &mut Vec<Notice>,
     ) -> Result<Self, ConfigError> {
-        let mut flags = Self { all: Vec::new(), mentions: Vec::new(), heap_limit: None };
-        let mut outcome = Outcome { variables: environment.clone(), mentions: Vec::new() };
-        if let Some(folder) = folder {
-            if let Some((place, debian)) = env_file::debian(folder, environment, notices)? {
-                flags.all.extend(split(&debian.variables, DEBIAN_VARIABLE, &place));
-                flags.add(debian, |_| place.clone());
-            }
-            outcome = env_file::apache(folder, environment, notices)?;
-        }
-        let variables = outcome.variables.clone();
-        flags.add(outcome, Location::Environment);
-        // Other programs use this variable too.
-        let foreign = split(&variables, DEBIAN_VARIABLE, &Location::Environment(DEBIAN_VARIABLE));
-        let meant = foreign.into_iter().filter(|word| word.text.starts_with("-Dzookeeper."));
-        flags.mentions.extend(meant.map(|word| Mention { flag: word.text, place: word.place, is_optional: false }));
-        flags.heap_limit = heap_limit(&flags.all, &variables);
-        notices.extend(flags.monitoring(&variables));
+        let scripts = Scripts::run(environment, folder, notices)?;
+        let variables = &scripts.apache.variables;
+        let no_autocreate = scripts.values(NO_AUTOCREATE).map(|(_, place)| Word {
+            text: "-Dzookeeper.datadir.autocreate=false".to_owned(),
+            place,
+            number: 1,
+        });
+        let all = no_autocreate.chain(VARIABLES.into_iter().flat_map(|name| scripts.words(name))).collect();
+        let mut flags = Self { all, lost: scripts.lost(), heap_limit: None };
+        flags.heap_limit = heap_limit(&flags.all, variables);
+        notices.extend(flags.monitoring(variables));
         notices.extend(flags.all.iter().filter_map(ignored));
         notices.extend(flags.misplaced().map(|(key, _, place)| Notice {
             kind: NoticeKind::Different,
@@ -85,16 +165,6 @@ impl Flags {
             text: "ignored as a flag, as in Apache's server; set it in zoo.cfg".to_owned(),
         }));
         Ok(flags)
-    }
-
-    fn add(&mut self, Outcome { variables, mentions }: Outcome, place: impl Fn(&'static str) -> Location) {
-        if variables.get(NO_AUTOCREATE).is_some_and(|value| !value.is_empty()) {
-            let text = "-Dzookeeper.datadir.autocreate=false".to_owned();
-            self.all.push(Word { text, place: place(NO_AUTOCREATE), number: 1 });
-        }
-        self.all.extend(VARIABLES.into_iter().flat_map(|name| split(&variables, name, &place(name))));
-        let for_clients = split(&variables, CLIENT_VARIABLE, &place(CLIENT_VARIABLE));
-        self.mentions.extend(mentions.into_iter().filter(|it| for_clients.iter().all(|word| word.text != it.flag)));
     }
 
     /// The keys and values in order, each with the location where it was set.
@@ -119,20 +189,20 @@ impl Flags {
                 .and_then(|()| check_flag(word, settings))
                 .map_err(|it| it.at(Some(word.place.clone())))?;
         }
-        for Mention { flag, place, is_optional } in &self.mentions {
-            let Some((name, value)) = property(flag) else { continue };
-            if settings.iter().any(|(set, _)| set == name) {
+        for mention @ Mention { flag, place, is_optional, .. } in &self.lost {
+            let (name, value) = property(flag).unwrap_or((mention.name(), ""));
+            let key = keys::find(name);
+            // A word without a dot or a value may be a part of a password.
+            if settings.iter().any(|(set, _)| set == name) || !flag.contains(['.', '=']) {
                 continue;
             }
-            let Some(key) = keys::find(name) else { continue };
-            let setting = Setting { key: key.name.to_owned(), value: value.to_owned(), place: place.clone() };
+            let setting = Setting { key: name.to_owned(), value: value.to_owned(), place: place.clone() };
             let problem = "this flag does not reach the server";
-            if !is_optional && protections::is_requested(key, value) {
+            if !is_optional && key.is_some_and(|key| protections::is_requested(key, value)) {
                 let advice = "add it to SERVER_JVMFLAGS, and check that no later line replaces that variable";
                 return Err(setting.error(ErrorKind::Unprotected, problem, advice));
-            } else if !is_optional {
-                settings.notice(NoticeKind::Different, &setting, problem);
             }
+            settings.notice(NoticeKind::Different, &setting, problem);
         }
         Ok(())
     }
@@ -243,11 +313,6 @@ fn meant(name: &str) -> Option<Key> {
     let is_prefix = |first: &str| strsim::osa_distance(&first.to_lowercase(), "zookeeper") <= 2;
     let name = name.split_once('.').filter(|(first, _)| is_prefix(first)).map_or(name, |(_, rest)| rest);
     keys::find(&spelling::nearest(name)?)
-}
-
-fn split(variables: &Variables, name: &str, place: &Location) -> Vec<Word> {
-    let words = words(variables.get(name).map_or("", String::as_str), name).into_iter();
-    words.zip(1..).map(|(text, number)| Word { text, place: place.clone(), number }).collect()
 }
 
 /// Returns the configuration key that a flag sets, and its value.

@@ -26,6 +26,9 @@ fn nearest_of<'a>(key: &str, known: impl Iterator<Item = &'a str>) -> Option<&'a
     let letters = key.chars().count();
     // Allow one mistake, plus one for every eight letters. Allow none in keys of fewer than four letters.
     let mistakes_max = if letters < 4 { 0 } else { 1 + letters / 8 };
+    // Another number makes another name, as with IPv4 and IPv6.
+    let digits = |text: &str| text.matches(|letter: char| letter.is_ascii_digit()).collect::<String>();
+    let known = known.filter(|known| digits(known) == digits(&key) || digits(known).len() != digits(&key).len());
     let (mistakes, known) = known.map(|known| (strsim::osa_distance(&key, &known.to_lowercase()), known)).min()?;
     (mistakes <= mistakes_max).then_some(known)
 }

@@ -102,7 +102,8 @@ impl ShellArgs {
 
     /// A client for these servers, with the shell's options.
     pub(super) fn client(&self, servers: &str) -> Result<Builder, String> {
-        let builder = self.connect.credentials()?.client(servers).allow_read_only(self.read_only);
+        let credentials = if self.zkcli { self.connect.zkcli_credentials() } else { self.connect.credentials() };
+        let builder = credentials?.client(servers).allow_read_only(self.read_only);
         let wait_max = election::WAIT_MAX.min(self.session_timeout);
         let builder = election::patient(builder, move || wait_max.min(input::patience()));
         Ok(builder.session_timeout(self.session_timeout).connect_timeout(self.session_timeout))

@@ -172,6 +172,46 @@ def test_start_reports_a_failure(site):
         site.configure(f"clientPort={site.port}")
 
 
+def test_restart_checks_the_configuration_first(site):
+    site.configure(f"clientPort={site.port}")
+    server = site.spawn("zkServer.sh", "start-foreground")
+    site.write("conf/java.env", "JVMFLAGS = -Xmx1g")
+    assert "java.env:1" in site.run("zkServer.sh", "restart", code=1).stderr
+    (site.conf / "java.env").unlink()
+    site.configure("clientPort=none")
+    assert "nothing was stopped" in site.run("zkServer.sh", "restart", code=1).stderr and server.poll() is None
+    site.configure(f"clientPort={site.port}", "unknownKey=1", f"zoo.backup.store={site.folder}/archive", "zoo.backup.interval=1s")
+    assert site.run("zkServer.sh", "restart").stdout.endswith("STARTED\n") and server.wait(60) == 0
+
+
+def test_the_client_uses_tls_or_does_not_connect(site):
+    keys, ca = (site.write(name, Path(ROOT, "tests/data/stores", name).read_text()) for name in ("server.pem", "ca.pem"))
+    site.configure(f"clientPort={site.port}", "client.portUnification=true", f"ssl.keyStore.location={keys}", "ssl.clientAuth=none")
+    site.spawn("zkServer.sh", "start-foreground")
+    site.wait_for_mode("standalone")
+
+    def run(name, content, code):
+        (file := site.write(f"conf/{name}")).write_bytes(content)
+        done = site.run("zkCli.sh", "-server", f"localhost:{site.port}", "ls", "/", code=code)
+        file.unlink()
+        assert "hush" not in done.stderr, done
+        return done.stderr
+
+    clean = f'CLIENT_JVMFLAGS="-Dzookeeper.client.secure=true -Dzookeeper.ssl.trustStore.location={ca} -Dx=hush"\n'
+    for name in "java.env", "environment":
+        run(name, clean.encode(), 0)
+        assert "missing.pem" in run(name, clean.replace("ca.pem", "missing.pem").encode(), 1)
+        assert "has printed errors" in run(name, f"{clean}ls /hush".encode(), 0)
+        for content in [
+            clean.encode("utf-8-sig"),
+            clean.encode("utf-16"),
+            clean.replace('"', "\u201c").encode(),
+            clean.replace('hush"', "hush").encode(),
+            f"{clean}{clean.replace('CLIENT', 'SERVER')}CLIENT_JVMFLAGS=-Xmx1g".encode(),
+        ]:
+            assert name in run(name, content, 1), content
+
+
 def test_stale_pid_file_names_another_program(site):
     site.configure(f"clientPort={site.port}")
     other = subprocess.Popen(["cat"], stdin=subprocess.PIPE, **USER)
@@ -197,7 +237,7 @@ def test_paths_can_be_overridden(site, installed):
 
 def test_flags_reach_the_server(site):
     site.configure(f"clientPort={site.port}")
-    # If the server ran this file again, it would warn about the output.
+    # If the server ran this file again, its warning about the output would name the file.
     site.write("conf/java.env", "echo loaded >&2", 'if true; then SERVER_JVMFLAGS+=" -Dzookeeper.4lw.commands.whitelist=*"; fi')
     site.env |= {
         "JVMFLAGS": "-Djute.maxbuffer=2000",
@@ -209,6 +249,7 @@ def test_flags_reach_the_server(site):
     site.cli("create", "-t", "1000", "/ttl", "x" * 1000)
     site.cli("create", "/large", "x" * 3000, code=1)
     assert f'"binding to port 0.0.0.0/0.0.0.0:{site.port}"' in site.output() and "java.env" not in site.output()
+    assert "has printed errors" in site.output() and "has printed errors" in (site.folder / "errors").read_text()
     # The server has replaced the shell, so it receives the signal.
     terminate(server)
     (site.conf / "java.env").chmod(0)

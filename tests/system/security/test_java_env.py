@@ -70,11 +70,30 @@ def test_a_script_that_may_lose_flags_is_refused(conf):
         ("source $UNSET/missing", "java.env:1: loads"),
         ('. "$ZOOCFGDIR/broken later"', "java.env:1: loads"),
         ("hunter2", "java.env:1: bash cannot run"),
-        ('JVMFLAGS="$(cat /missing)"', "java.env:1: bash cannot run"),
+        ('JVMFLAGS="$(cat /missing)"', "java.env:1: takes flags from a command"),
+        ("JVMFLAGS=-Dzookeeper.clientPortAddress=$(false)", "java.env:1: takes flags from a command"),
     ]:
         assert is_refused(done := check(conf, f"{script}\n{SETS}"), reason), (script, done)
     (conf / "zookeeper-env.sh").write_text("exit")
     assert is_refused(check(conf, SETS), "zookeeper-env.sh")
+
+
+def test_a_flag_that_does_not_arrive_is_named(conf):
+    flag, lost = "-Dzookeeper.admin.serverAddress=127.0.0.1", "admin.serverAddress: this flag does not reach the server"
+    for script in [
+        f"if false; then\n  echo done\n  {SETS}\nfi",
+        f"case a in\n  b) {SETS} ;;\nesac",
+        f'false &&\n  JVMFLAGS="-Xmx1g \\\n  {flag}"',
+        f"unused() {{\n  {SETS}\n}}",
+        f"JVMFLAGS=-Xmx1g\nJVMFLAGS=${{JVMFLAGS:-{flag}}}",
+        f"OWN={flag}\nif false; then JVMFLAGS=$OWN; fi",
+        f"true && return\n{SETS}",
+    ]:
+        assert (done := check(conf, script)).returncode == 0 and lost in done.stderr, (script, done)
+    for before in "A=${A:-1}", "if true; then :; fi", "f() { :; }", "true && true", "echo wait for it # it's", f"CLIENT_JVMFLAGS={flag}":
+        assert is_refused(done := check(conf, f"{before}\n{SETS}\nSERVER_JVMFLAGS="), lost), (before, done)
+    assert "java.security.manager: this flag does not" in check(conf, "UNUSED=-Djava.security.manager").stderr
+    assert "does not reach" not in check(conf, 'CLIENT_JVMFLAGS="-Da.b=$PWD -Dc.d=\u00e4"\nJVMFLAGS=-De.f="1"').stderr
 
 
 def test_only_a_script_needs_bash(conf):

@@ -22,7 +22,7 @@ SASL = "-Dzookeeper.sessionRequireClientSASLAuth=true"
 CLEAN = f'export SERVER_JVMFLAGS="{SASL}"\n'
 # What Apache's zkServer.sh and Debian's service do.
 APACHE_SCRIPT = """for file in environment zookeeper-env.sh java.env; do [ -f $file ] && . ./$file; done
-java=$1; shift; exec "$java" $JAVA_OPTS $SERVER_JVMFLAGS $JVMFLAGS "$@" """
+java=$1; shift; exec "$java" $JAVA_OPTS $SERVER_JVMFLAGS $JVMFLAGS ${ZOOMAIN%org.apache.*} "$@" """
 
 
 def stranger(server):
@@ -78,10 +78,11 @@ class Scenario(NamedTuple):
     keys: Callable = dict
     ignored: str = ""  # the signals that the server's parent ignores
     refusal: str = ""  # our server does not start, and says this
+    warning: str = ""  # our server starts, and says this
 
 
-def script(text, outcome="served", refusal="", name="java.env"):
-    return Scenario(outcome, files=((name, text),), refusal=refusal)
+def script(text, outcome="served", refusal="", name="java.env", warning=""):
+    return Scenario(outcome, files=((name, text),), refusal=refusal, warning=warning)
 
 
 def flags(text, outcome, observe=stranger, variable="JVMFLAGS", **options):
@@ -110,10 +111,18 @@ SCRIPTS = {
     "dash": script(CLEAN.replace("-D", "\u2013D"), "no start", "typographic dash"),
     "wrong-variable": script(f'SERVER_JVM_FLAGS="{SASL}"', refusal="does not reach the server"),
     "overwritten": script(f"{CLEAN}SERVER_JVMFLAGS=-Xmx500m", refusal="does not reach the server"),
-    "condition": script(f'if false; then JVMFLAGS="{SASL}"; fi'),
+    "condition": script(f'if false; then JVMFLAGS="{SASL}"; fi', warning="sessionRequireClientSASLAuth: this flag does not reach"),
+    "overwritten-after-a-condition": script(
+        f"A=${{A:-1}}\nif true; then B=1; fi\n{CLEAN}SERVER_JVMFLAGS=-Xmx500m", refusal="java.env:3: sessionRequireClientSASLAuth"
+    ),
+    "hidden-status": script('export SERVER_JVMFLAGS="$(cat hunter2)"', warning="has printed errors"),
+    "failed-command": script('SERVER_JVMFLAGS="$(cat hunter2)"', refusal="java.env:1: takes flags from a command that has failed"),
+    "nothing-found": script(f'{CLEAN}JVMFLAGS="$JVMFLAGS -Dx=$(echo a | grep "b c")"', "rejected", warning="java.env:2: this command"),
+    "comment": script(f"JVMFLAGS=-Dx=y\t# later: {SASL}"),
     "missing-file": script(". ./security.env", refusal="java.env:1: loads a file"),
     "syntax": script(f"PASSWORD=hunter2 )\n{CLEAN}", refusal="syntax error"),
     "debian": script(f'JAVA_OPTS="{SASL}"', "rejected", name="environment"),
+    "debian-main": script(f'ZOOMAIN="{SASL} org.apache.zookeeper.server.quorum.QuorumPeerMain"', "rejected", name="environment"),
     "debian-unchanged": script('ZOOCFGDIR=/etc/zookeeper/conf\nJAVA_OPTS=""', name="environment"),
 }
 SCENARIOS = SCRIPTS | {
@@ -122,6 +131,10 @@ SCENARIOS = SCRIPTS | {
     **{sign.name: Scenario("ended", ends_with(sign)) for sign in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR1)},
     **{name: flags(f"'{SASL}'", "rejected", variable=name) for name in ("JAVA_TOOL_OPTIONS", "JDK_JAVA_OPTIONS", "_JAVA_OPTIONS")},
     "precedence": Scenario("rejected", variables=(("JVMFLAGS", SASL.replace("true", "false")), ("_JAVA_OPTIONS", SASL))),
+    "debian-precedence": flags(
+        SASL.replace("true", "false"), "rejected", variable="JAVA_TOOL_OPTIONS", files=(("environment", f"JAVA_OPTS={SASL}"),)
+    ),
+    "similar-name": flags("-Djava.net.preferIPv6Stack=true", "served"),
     "argument-file": flags("@flags", "rejected", files=(("flags", SASL),), refusal="file of flags"),
     "no-prefix": flags(SASL.replace("zookeeper.", ""), "served", refusal="misspelled"),
     "hosts-file": flags(
@@ -181,6 +194,9 @@ def test_scenario(new_server, tmp_path, kind, name):
     outcome = outcome_of(server, scenario.observe)
     if kind == "apache" or not scenario.refusal:
         assert outcome == scenario.outcome, server.log()
+        if kind != "apache" and scenario.warning:
+            wait_for("the warning", lambda: scenario.warning in server.log())
+            assert "hunter2" not in server.log()
     else:
         assert outcome == "no start" and scenario.refusal in server.log() and "hunter2" not in server.log(), server.log()
 

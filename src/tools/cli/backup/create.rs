@@ -20,7 +20,6 @@ use zoo_runtime::server::options::Options;
 
 use super::common::{failure, mebibytes, stamp_text};
 use crate::cli::advice::data_failed;
-use crate::cli::configure::environment;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
@@ -166,8 +165,11 @@ fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Fail
     if !is_running(options) {
         return Ok(None);
     }
-    let port =
-        config::own_port(&config::Source::File(args.config.file.clone()), &environment(), &args.config.settings)?;
+    let port = config::own_port(
+        &config::Source::File(args.config.file.clone()),
+        &config::environment(),
+        &args.config.settings,
+    )?;
     let (host, credentials) = args.connect.for_own(&port).map_err(|it| Failure::new(EXIT_CONFIG, it, None, None))?;
     let answer = election::outlast(
         election::WAIT_MAX,

@@ -14,7 +14,6 @@ use zoo_runtime::admin::verdict::{CanStop, Finding, Server, Verdict};
 use zoo_runtime::client::HostPort;
 
 use super::args::StatusArgs;
-use super::configure::environment;
 use super::failure::Failure;
 use super::survey::Survey;
 use super::{EXIT_CONFIG, EXIT_FAILED};
@@ -133,6 +132,7 @@ fn for_stop(survey: &Survey) -> Vec<Server> {
 }
 
 fn own_port(args: &StatusArgs, file: &Path) -> Result<(HostPort, Credentials), String> {
-    let port = config::own_port(&Source::File(file.to_owned()), &environment(), &[]).map_err(|it| it.to_string())?;
+    let port =
+        config::own_port(&Source::File(file.to_owned()), &config::environment(), &[]).map_err(|it| it.to_string())?;
     args.survey.connect.for_own(&port)
 }

@@ -3,18 +3,13 @@
 use std::fs;
 use std::path::Path;
 
-use super::{DEBIAN_VARIABLE, VARIABLES, refusal};
+use super::mentions::{self, Mention};
+use super::{PRINTED_ERRORS, VARIABLES, refusal};
 use crate::config::error::{ConfigError, Location};
+use crate::config::key::Protection;
+use crate::config::keys;
 use crate::config::notices::{Notice, NoticeKind};
 use crate::text_file::{self, Charset};
-
-/// A `-D` flag in the text of a script, or in a variable that does not reach Java.
-pub(in crate::config) struct Mention {
-    pub(in crate::config) flag: String,
-    pub(in crate::config) place: Location,
-    /// Whether the script has conditions, so that it may leave the flag out on purpose.
-    pub(in crate::config) is_optional: bool,
-}
 
 /// Fails if bash would misread the script. Returns the flags that it mentions.
 pub(super) fn read(script: &Path) -> Result<Vec<Mention>, ConfigError> {
@@ -26,40 +21,43 @@ pub(super) fn read(script: &Path) -> Result<Vec<Mention>, ConfigError> {
     if text.chars().count() != bytes.len() {
         return Err(refusal(place, "begins with a byte order mark, which bash cannot read", ADVICE));
     }
-    let code = || text.split('\n').map(|line| line.split(" #").next().unwrap_or_default().trim_start()).zip(1..);
-    let code = || code().filter(|(line, _)| !line.starts_with('#'));
     let is_condition =
         |word| matches!(word, "if" | "case" | "for" | "while" | "function" | "return" | "&&" | "||" | "{");
-    let is_optional = code().any(|(line, _)| line.contains(":-") || line.split_ascii_whitespace().any(is_condition));
-    let mut mentions = Vec::new();
-    for (line, number) in code() {
-        let place = Location::Line { file: script.to_owned(), line: number };
-        // A carriage return is harmless only after a simple assignment, where it separates flags.
-        if line.ends_with("\\\r") || line.ends_with('\r') && line.split_ascii_whitespace().any(is_condition) {
+    for (line, number) in text.split('\n').zip(1..).filter(|(line, _)| line.ends_with('\r')) {
+        let mut words = line.split_ascii_whitespace();
+        // A carriage return is harmless only after a comment or a simple assignment, where it separates flags.
+        if words.clone().all(|word| !word.starts_with('#')) && (line.ends_with("\\\r") || words.any(is_condition)) {
+            let place = Location::Line { file: script.to_owned(), line: number };
             return Err(refusal(place, "has a Windows line end (CRLF), which bash misreads", ADVICE));
         }
-        let words = line.split(|letter: char| letter.is_ascii_whitespace() || "\"'()".contains(letter));
-        let flags = words.filter_map(|word| Some(word[word.find("-D")?..].to_owned()));
-        mentions.extend(flags.map(|flag| Mention { flag, place: place.clone(), is_optional }));
     }
-    Ok(mentions)
+    Ok(mentions::find(script, &text))
 }
 
-/// Judges the commands that [`RECORDER`](super::RECORDER) has recorded.
+/// Judges the commands that [`RECORDER`](super::RECORDER) has recorded. `zkEnv.sh` adds the status 0 for error output.
 pub(super) fn judge(failures: &str, as_user: &str, notices: &mut Vec<Notice>) -> Result<(), ConfigError> {
     for failure in failures.split_terminator('\x1e') {
         let [status, file, line, command] = failure.splitn(4, '\x1f').collect::<Vec<_>>()[..] else { continue };
+        if status == "0" {
+            let (place, text) = (Some(Location::File(file.into())), PRINTED_ERRORS.to_owned());
+            notices.push(Notice { kind: NoticeKind::Different, key: String::new(), place, text });
+        }
         let place = Location::Line { file: file.into(), line: line.parse().unwrap_or_default() };
         // An empty line with a Windows line end is an unknown command.
         let Some(first) = command.split_ascii_whitespace().next() else { continue };
         let is_assignment = first.contains('=') && !first.starts_with('$') && text_file::slip(first).is_none();
         let sets = is_assignment || matches!(first, "export" | "declare" | "typeset" | "readonly" | "local");
-        let names_flags = VARIABLES.iter().chain(&[DEBIAN_VARIABLE, "-D"]).any(|name| command.contains(name));
+        let names_flags = VARIABLES.iter().chain(&["-D"]).any(|name| command.contains(name));
+        // An assignment has the status of the last command in it.
+        let has_command = is_assignment && text_file::slip(command).is_none() && commands_in(command).next().is_some();
         if matches!(first, "." | "source") {
             let cause = if command.contains('\r') { ", or the line has a Windows line end (CRLF)" } else { "" };
             let problem = format!("loads a file that cannot be read{as_user}, or has a syntax error{cause}");
             return Err(refusal(place, problem, "correct that file, or add `|| true` to the line if it is optional"));
-        } else if sets && names_flags || status == "127" && !is_assignment {
+        } else if has_command && names_flags && may_lose_protection(command) {
+            let advice = "run the script with bash to see why, or add `|| true` to the line if that is harmless";
+            return Err(refusal(place, "takes flags from a command that has failed", advice));
+        } else if sets && names_flags && !has_command || status == "127" && !is_assignment {
             let cause =
                 text_file::slip(command).or_else(|| command.contains('\r').then_some("a Windows line end (CRLF)"));
             let cause = cause.map(|cause| format!(", which has {cause}")).unwrap_or_default();
@@ -71,4 +69,21 @@ pub(super) fn judge(failures: &str, as_user: &str, notices: &mut Vec<Notice>) ->
         }
     }
     Ok(())
+}
+
+/// The text before each outermost command substitution.
+fn commands_in(assignment: &str) -> impl Iterator<Item = &str> {
+    let starts = assignment.match_indices("$(").chain(assignment.match_indices('`').step_by(2));
+    starts.map(|(at, _)| &assignment[..at]).filter(|before| before.matches('(').count() <= before.matches(')').count())
+}
+
+/// Whether a command in the assignment yields whole flags or the value of a protection, and is expected to succeed.
+fn may_lose_protection(assignment: &str) -> bool {
+    let is_vital = |before: &str| {
+        let value = before.split_once('=').map_or(before, |(_, value)| value);
+        let word = value.rsplit(char::is_whitespace).next().unwrap_or_default().trim_start_matches(['"', '\'']);
+        let name = word.split('=').next().unwrap_or_default().trim_start_matches("-D").trim_start_matches("zookeeper.");
+        !word.starts_with('-') || keys::find(name).is_some_and(|key| key.protection != Protection::None)
+    };
+    !assignment.contains("2>") && !assignment.contains("&&") && commands_in(assignment).any(is_vital)
 }
