@@ -20,13 +20,22 @@ const SECTION: Key = key("sasl.clientconfig").or("Client");
 const SERVICE: Key = key("sasl.client.username").or("zookeeper");
 const PRINCIPAL: Key = key("server.principal");
 
+/// Properties of Java's client that protect nothing, and have no effect here.
+const JAVA_ONLY: [&str; 5] = [
+    "hostProvider.dnsSrvRefreshIntervalMs",
+    "javax.security.auth.useSubjectCredsOnly",
+    "sasl.client.allowReverseDnsLookup",
+    "shuffleDnsResponse",
+    "sun.security.jgss.native",
+];
+
 /// A client's properties from all sources.
 pub(crate) struct ClientSettings(Settings);
 
 impl ClientSettings {
     pub(super) fn read(source: ClientSource<'_>) -> Result<Self, ConfigError> {
         let settings = client::read(source)?;
-        for (name, setting) in settings.iter() {
+        for (name, setting) in settings.iter().filter(|(name, _)| !JAVA_ONLY.contains(name)) {
             if keys::effect(name) != Effect::None(NoticeKind::Unknown) || name == client::PRIVATE_KEY.name {
                 continue;
             }

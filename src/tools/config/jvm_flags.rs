@@ -17,6 +17,7 @@ use super::error::{ConfigError, ErrorKind, Location};
 use super::flag_words::{damage, words};
 use super::key::{Flag, Key, Protection};
 use super::notices::{Notice, NoticeKind};
+use super::sasl::JAAS_FILE;
 use super::settings::{Setting, Settings};
 use super::tls::client::SECURE;
 use super::{jvm_security, keys, protections, spelling};
@@ -25,7 +26,8 @@ use super::{jvm_security, keys, protections, spelling};
 const HEAP_LIMITS: &[&str] = &["-Xmx", "-XX:MaxHeapSize", "-XX:MaxRAM"];
 
 /// The beginnings of the JVM's options that a notice may quote. Another word may be a part of a password.
-const OPTIONS: &[&str] = &["-X", "-agent", "-verbose", "-server", "-client", "--add-"];
+const OPTIONS: &[&str] =
+    &["-XX:", "-Xm", "-Xss", "-Xlog", "-Xshare", "-agent", "-verbose", "-server", "-client", "--add-"];
 
 /// Prefixes of the properties that configure Apache's loggers. This server ignores those that it does not declare.
 const LOGGERS: &[&str] = &["auditlog.", "console.", "log.", "root.logger", "tracelog."];
@@ -199,7 +201,8 @@ impl Flags {
             let setting = Setting { key: name.to_owned(), value: value.to_owned(), place: place.clone() };
             let problem = "this flag does not reach the server";
             if !is_optional && key.is_some_and(|key| protections::is_requested(key, value)) {
-                let advice = "add it to SERVER_JVMFLAGS, and check that no later line replaces that variable";
+                let advice = "add it to SERVER_JVMFLAGS, or to JAVA_OPTS in Debian's file, and check that no later line \
+                              replaces that variable";
                 return Err(setting.error(ErrorKind::Unprotected, problem, advice));
             }
             settings.notice(NoticeKind::Different, &setting, problem);
@@ -273,7 +276,10 @@ fn check_word(word: &Word, before: Option<&Word>) -> Result<(), ConfigError> {
         let problem = "names a file of flags, which is not read, and they may protect the data";
         (problem.to_owned(), "move its -D flags into this variable or into zoo.cfg")
     } else if follows_key && !word.text.starts_with('-') {
-        ("is no flag, and may belong to the value before it".to_owned(), "remove the space, or set the key in zoo.cfg")
+        (
+            "is no flag, and may belong to the value before it".to_owned(),
+            "add its missing dash, remove the space, or set the key in zoo.cfg",
+        )
     } else {
         return Ok(());
     };
@@ -287,7 +293,9 @@ fn check_flag(Word { text, place, .. }: &Word, settings: &Settings) -> Result<()
     let Some((name, value)) = property(text) else {
         let (name, value) = text.split_once('=').unwrap_or((text, ""));
         if let Some(key) = meant(name).filter(|key| setting(key.name).is_none())
-            && (protections::is_requested(key, value) || value.is_empty() && key.protection == Protection::Switch(true))
+            && (protections::is_requested(key, value)
+                || value.is_empty() && key.protection == Protection::Switch(true)
+                || key.name == JAAS_FILE.name)
         {
             let prefix = if key.flag == Flag::Bare { "" } else { "zookeeper." };
             let advice = format!("write -D{prefix}{}=VALUE without spaces", key.name);
@@ -387,6 +395,7 @@ mod tests {
             "-Dzookeeper.enforce.auth.enabled= true",
             "-D zookeeper.enforce.auth.enabled=true",
             "-dzookeper.enforce.auth.enabled=true",
+            "-Djava.security.auth.login.conf=/jaas",
             "-DsessionRequireClientSASLAuth=true",
             "-Djava.net.preferIPV4Stack=true",
             "-Djava.security.manager",

@@ -85,6 +85,8 @@ def test_the_configuration_of_a_client(start_server, tmp_path):
         file.write_text(f"{line}\n{stores}")
         done = whoami()
         assert done.returncode != 0 and "client.properties:1" in done.stderr and SECRET not in done.stderr, done
+    file.write_text(f"zookeeper.client.secure=true\nzookeeper.shuffleDnsResponse=true\n{stores}")
+    assert "x509" in whoami().stdout
 
 
 @pytest.mark.parametrize("form", ENCODINGS)

@@ -61,7 +61,11 @@ pub(super) fn judge(failures: &str, as_user: &str, notices: &mut Vec<Notice>) ->
             let cause =
                 text_file::slip(command).or_else(|| command.contains('\r').then_some("a Windows line end (CRLF)"));
             let cause = cause.map(|cause| format!(", which has {cause}")).unwrap_or_default();
-            let advice = "write NAME=\"-Dflag -Dflag\" with plain quotes and no spaces around =, or remove the line";
+            let advice = if names_flags {
+                "write NAME=\"-Dflag -Dflag\" with plain quotes and no spaces around =, or remove the line"
+            } else {
+                "correct or install the command, or add `|| true` to the line if it is optional"
+            };
             return Err(refusal(place, format!("bash cannot run this line{cause}"), advice));
         } else if sets {
             let text = "this command has failed, so flags may be wrong; run the script with bash to see why".to_owned();
