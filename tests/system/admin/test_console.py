@@ -784,8 +784,9 @@ def test_finding_owners_and_json(browser, new_ensemble):
 
 
 @pytest.mark.chromium
-def test_a_store_that_is_away_does_not_look_empty(browser, start_console):
-    server = start_console({"zoo.backup.store": "/dev/null/archive", "zoo.backup.interval": "200ms"})
+def test_a_store_that_is_away_does_not_look_empty(browser, start_console, tmp_path):
+    (tmp_path / "initialize").touch()
+    server = start_console({"dataDir": tmp_path, "zoo.backup.store": "/dev/null/archive", "zoo.backup.interval": "200ms"})
     with watched(browser, server):
         browser.open(url(server))
         browser.wait_text(".backup", "cannot be reached")

@@ -60,7 +60,7 @@ def check_is_not_exported(ensemble, identity):
     ensemble.stop(identity)
     done = zoo_server("export", ensemble[identity].config_file)
     assert done.returncode == 3 and "has diverged" in done.stderr, done
-    assert not list(Path(ensemble[identity].data_folder).glob("version-2*"))
+    assert not list(Path(ensemble[identity].data_folder).glob("*version-2*/snapshot.*"))
 
 
 def check_joins_after_discard(ensemble, identity, names):

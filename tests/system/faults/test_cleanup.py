@@ -13,6 +13,8 @@ pytestmark = pytest.mark.system
 CONFIG = {"tickTime": 200, "maxSessionTimeout": SESSION_MS, "preAllocSize": 16 << 10, "forceSync": "no"}
 RELEASE_SECONDS_MAX = 30
 LIMIT_MIB = 256
+# The paths of recent changes, which stay for the watches that catch up.
+RECENT_MIB = 16
 
 # Each `multi` handles one group of znodes. Its number replaces the question marks.
 PATHS = [f"/small-?????-{number}" for number in range(1000)]
@@ -55,7 +57,7 @@ def test_an_idle_server_returns_deleted_znodes_and_sent_responses(start_server, 
     assert all(reader.take().err == OK for reader in readers * 4)
     assert server.memory("RssAnon") > empty + 64
     assert apply(client, deletes(PATHS), 150) == 150
-    wait_shrunk(server, empty + 16)
+    wait_shrunk(server, empty + RECENT_MIB + 16)
 
 
 @pytest.mark.parametrize("shards", [1, pytest.param(8, marks=pytest.mark.full)])

@@ -6,7 +6,7 @@
 
 use super::folder::Found;
 use super::import_record::{self, FolderSummary, Origin};
-use crate::ids::{Epoch, Zxid};
+use crate::ids::Zxid;
 use crate::storage::UnrepairedLog;
 use crate::storage::disk::Disk;
 use crate::storage::engine::{Command, FileEvent, LogCore, Options, Report};
@@ -58,9 +58,8 @@ pub fn install(
         let trust = epochs.trust.max(saved.trust);
         // Save 0 as the current epoch for now. The real value is saved after the data, so that a failed import cannot
         // make the member vote as if it had the data.
-        let first =
-            Epochs { accepted, current: Epoch(0), trust, damaged_through: epochs.damaged_through, ..Epochs::default() };
-        epochs::save(disk, first.into())?;
+        let bound = epochs.damaged_through.max(saved.damaged_through);
+        epochs::overwrite(disk, &Epochs { accepted, trust, damaged_through: bound, ..Epochs::default() })?;
     }
     let Found { mut tree, sessions, .. } = found;
     let own = tree.view().zxid();
