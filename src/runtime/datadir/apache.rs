@@ -53,9 +53,15 @@ impl Locked<'_> {
         let has_backup = own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, known, ours, is_outdated));
         // An import that was cut short and then interrupted has left data that differs from Apache's.
         let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
+        // Even a log without later transactions ends the wait for it.
+        let is_log_back = origin.zip(own.as_ref()).is_some_and(|(origin, ours)| {
+            let has_waited = ours.epochs.has_damaged_files() && ours.zxid == origin.own;
+            has_waited && origin.apache.log_end.is_none() && apache.log_end.is_some()
+        });
         let decision = match import_record::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
             decision if is_interrupted && (has_backup || decision == Decision::Unknown) => Decision::Apache,
             Decision::Own | Decision::OwnInDoubt if has_backup => Decision::Backup,
+            Decision::Own if is_log_back => Decision::Apache,
             decision => decision,
         };
         if let (Some(own), Decision::Own | Decision::OwnInDoubt, false) = (&own, decision, is_noted) {

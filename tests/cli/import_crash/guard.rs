@@ -50,6 +50,17 @@ fn a_reset_of_either_folder_needs_a_decision() {
     }
 }
 
+#[test]
+fn a_member_imports_again_once_the_log_is_mounted() {
+    for last in [2, 6] {
+        let (site, apache) = (Site::member("log"), Apache::through(last).with_epochs(2, 2));
+        fs::rename(site.put(&apache).path("log"), site.path("unmounted")).expect("renamed");
+        remove(site.ok("run").ok("run"), "log");
+        fs::rename(site.path("unmounted"), site.path("log")).expect("renamed");
+        assert!(site.start().zxid == apache.state.zxid && site.path("data/zoo-1.until-2").exists());
+    }
+}
+
 /// Apache may have written since.
 #[test]
 fn a_reset_after_an_import_or_an_export_needs_a_decision() {
