@@ -192,7 +192,7 @@ impl Flags {
                 .map_err(|it| it.at(Some(word.place.clone())))?;
         }
         for mention @ Mention { flag, place, is_optional, .. } in &self.lost {
-            let (name, value) = property(flag).unwrap_or((mention.name(), ""));
+            let (name, value) = property(flag).unwrap_or_else(|| (mention.name(), ""));
             let key = keys::find(name);
             // A word without a dot or a value may be a part of a password.
             if settings.iter().any(|(set, _)| set == name) || !flag.contains(['.', '=']) {
