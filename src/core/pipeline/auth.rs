@@ -251,7 +251,7 @@ pub fn generate_digest(id_password: &str, algorithm: DigestAlgorithm) -> String 
 }
 
 /// The part of a `digest` id that others may see: the user's name. There is none if the credentials had no password,
-/// because the supposed name is then the whole secret.
+/// because the name is then itself the secret.
 pub fn digest_user(id: &str) -> Option<&str> {
     let (user, hash) = id.split_once(':')?;
     let is_secret =

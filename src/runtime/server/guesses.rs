@@ -124,7 +124,7 @@ impl Guesses {
         if !wait.is_zero() && now >= bucket.next_warning {
             bucket.next_warning = now + WARNING_PAUSE;
             if let Some(user) = &attempt.user {
-                // Without a password behind it, the supposed name is the secret.
+                // If the credentials have no password, the name is itself the secret.
                 let has_password = |credentials: &[u8]| credentials.iter().rev().skip(1).any(|byte| *byte == b':');
                 let has_name = attempt.credentials.is_none_or(has_password);
                 let user: Option<String> = has_name.then(|| user.chars().take(USER_LOGGED_MAX).collect());
