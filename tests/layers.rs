@@ -34,6 +34,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("client", 5),
     ("datadir", 5),
     ("text_file", 5),
+    ("log_level", 5),
     ("monitor", 6),
     ("server", 7),
     ("http", 8),

@@ -159,6 +159,22 @@ impl SessionId {
     pub const NONE: Self = Self(0);
 }
 
+/// Reads `0x1f` as the logs and the commands show it, or a decimal number as client libraries return it.
+impl std::str::FromStr for SessionId {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let id = match text.strip_prefix("0x") {
+            Some(hex) => u64::from_str_radix(hex, 16).map(u64::cast_signed),
+            None => text.parse().or_else(|_| text.parse().map(u64::cast_signed)),
+        };
+        id.ok()
+            .map(Self)
+            .filter(|id| *id != Self::NONE)
+            .ok_or("expected the id of a session, such as 0x100000f6d760000")
+    }
+}
+
 impl fmt::Debug for SessionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "0x{:x}", self.0)

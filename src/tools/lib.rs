@@ -7,6 +7,7 @@ pub mod cli;
 mod common;
 pub mod config;
 pub mod http;
+mod log_level;
 pub mod shell;
 pub mod store;
 mod text_file;

@@ -34,6 +34,37 @@ fn in_child_process(body: impl FnOnce() -> TestResult) -> TestResult {
     Ok(())
 }
 
+#[test]
+fn any_member_ends_a_session_of_any_other() -> TestResult {
+    let ensemble = Ensemble::builder(3).temporary().start()?;
+    for (host, asked) in [(0, Some(0)), (0, Some(1)), (1, Some(2)), (2, Some(0)), (2, None)] {
+        let holder = ensemble.member(host).client()?;
+        holder.create_with("/lock", "", CreateMode::Ephemeral, &AclList::OPEN)?;
+        let session = holder.session_id();
+        asked.map_or_else(|| ensemble.end_session(session), |asked| ensemble.member(asked).end_session(session))?;
+        assert!(matches!(ensemble.member(host).get("/lock").unwrap_err().kind(), ErrorKind::NoNode));
+        assert!(holder.exists("/").is_err());
+        assert!(matches!(ensemble.end_session(session).unwrap_err().kind(), ErrorKind::NoSession));
+    }
+    Ok(())
+}
+
+#[test]
+fn a_ttl_znode_survives_a_restart_or_expires() -> TestResult {
+    let server = ZookeeperServer::builder().container_check_interval(Duration::from_millis(20)).start()?;
+    server.client()?.create_with("/long", "", CreateMode::Ttl(3_600_000), &AclList::OPEN)?;
+    server.crash();
+    server.start()?;
+    let (client, begun) = (server.client()?, Instant::now());
+    client.create_with("/short", "", CreateMode::Ttl(1), &AclList::OPEN)?;
+    while client.exists("/short")?.is_some() {
+        assert!(begun.elapsed() < PATIENCE, "the znode does not expire");
+        thread::yield_now();
+    }
+    assert!(client.exists("/long")?.is_some());
+    Ok(())
+}
+
 /// Lowers a limit of this process to at most `value`. Raising it would need root.
 fn limit(resource: libc::__rlimit_resource_t, value: u64) {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };

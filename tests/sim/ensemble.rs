@@ -46,6 +46,7 @@ pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
         notification_min_ms: 100,
         notification_max_ms: 1600,
         finalize_wait_ms: plan.finalize_wait_ms,
+        preferred_leaders: plan.preferred.get(server).into_iter().flatten().copied().map(server_id).collect(),
         history: history_options(plan),
         packet_bytes_max: 1 << 20,
         is_new: plan.sabotage == Some(Sabotage::VoteOfTheWiped),

@@ -316,6 +316,8 @@ pub struct Plan {
     pub tick_ms: u32,
     /// How long a leader may be silent. With 0, the members wait for `syncLimit`, like Apache's.
     pub failover_ms: u32,
+    /// The preferred leaders in each server's configuration. A server beyond the end of the list has none.
+    pub preferred: Vec<Vec<usize>>,
     /// The duration of the fault phase.
     pub faulty_for: u64,
     /// The mean time between two faults.
@@ -421,6 +423,7 @@ impl Plan {
             doubles: 0,
             tick_ms: 200,
             failover_ms: 100,
+            preferred: Vec::new(),
             faulty_for: 0,
             fault_every: 1_000_000,
             faults: Vec::new(),
@@ -621,6 +624,11 @@ impl Plan {
         self.hangs_block_the_log = random.one_in(2);
         self.reports_peers = random.one_in(2);
         self.lasting = (random.one_in(4) && self.sabotage.is_none()).then(|| Sickness::choose(&mut random));
+        // A lasting fault must find the leader that it is meant for.
+        if random.one_in(4) && self.lasting.is_none() && self.sabotage.is_none() {
+            let preferred = (0..=random.index(2)).map(|_| random.index(self.servers())).collect();
+            self.preferred = vec![preferred; self.servers()];
+        }
     }
 
     /// Adds the faults that are slow to simulate. Each is enabled in only a few runs. A separate random generator

@@ -4,6 +4,7 @@
 //! All checkers watch a scenario. When its script ends, all servers are healed, and must reach the same state.
 
 mod memory;
+mod preferred;
 mod sessions;
 mod sick;
 

@@ -3,6 +3,7 @@
 use super::quota::Exceeded;
 use super::{Pipeline, Request};
 use crate::wire::error_code::ErrorCode;
+use crate::wire::multi::first_path_bytes;
 
 /// A limit that a write exceeds. All but a soft quota refuse the write.
 pub(super) enum Limit {
@@ -74,6 +75,7 @@ impl Pipeline {
         // The identities of a forwarded request have the client's address too.
         let address = request.identities.iter().find(|id| id.scheme == "ip");
         let (session, client) = (request.session, address.map(|id| &*id.id));
+        let first_path = || str::from_utf8(first_path_bytes(request.op, request.body)).ok().map(shown);
         match limit {
             Limit::Memory(path) if self.is_at_quota() => tracing::error!(
                 target: "storage",
@@ -87,11 +89,15 @@ impl Pipeline {
                 "memory is nearly full, refusing a write that adds data; delete znodes, or raise the memory limit"
             ),
             Limit::Size(part) => {
-                tracing::warn!(target: "client", %session, client, part, key = "jute.maxbuffer", "write is too large, refusing it");
+                tracing::warn!(
+                    target: "client",
+                    %session, client, path = first_path(), part, key = "jute.maxbuffer", "write is too large, refusing it"
+                );
             }
             Limit::Disk(bytes) => tracing::error!(
                 target: "storage",
-                %session, client, bytes, "a write needs more than half of the free disk space, refusing it; free disk space"
+                %session, client, path = first_path(), bytes,
+                "a write needs more than half of the free disk space, refusing it; free disk space"
             ),
             Limit::Quota(Exceeded { subject, is_bytes, is_hard, usage, limit }) => {
                 let path = shown(subject);

@@ -133,6 +133,11 @@ impl Pipeline {
         expired.into_iter().map(close).collect()
     }
 
+    /// Ends a local session for an operator.
+    pub fn end_local(&mut self, session: SessionId) {
+        self.local.remove(session);
+    }
+
     /// Removes all local sessions. The server calls this when it leaves read-only mode, because sessions created in
     /// that mode must not outlive it.
     pub fn forget_local(&mut self) {

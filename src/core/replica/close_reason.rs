@@ -21,6 +21,8 @@ pub enum CloseReason {
     LoginFailed,
     TooManyCredentials,
     SessionEnded,
+    /// The shard confirms this one with [`ShardItem::Evicted`](super::message::ShardItem::Evicted).
+    Evicted,
     SessionMoved,
     SessionLost,
     NewPassword,
@@ -53,6 +55,7 @@ impl CloseReason {
             Self::LoginFailed => "the client has failed to log in",
             Self::TooManyCredentials => "the client has too many credentials",
             Self::SessionEnded => "the session has ended",
+            Self::Evicted => "an operator ends its session",
             Self::SessionMoved => "the session has moved to another connection",
             Self::SessionLost => "the session has ended or moved",
             Self::NewPassword => "the session needs a password that Apache's servers accept",

@@ -66,6 +66,8 @@ pub enum ShardItem {
         /// When the handshake arrived.
         since: Instant,
     },
+    /// Confirms a disconnect for [`CloseReason::Evicted`], even if the connection had ended before.
+    Evicted(ConnectionId),
 }
 
 /// The handshake of a connection.

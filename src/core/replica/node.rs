@@ -9,6 +9,7 @@ use super::member::{EnsembleOptions, Member};
 use super::memory::{Memory, MemoryReport};
 use super::message::{Condition, QueryKind, ReplicaReport, ServingState, ShardBatch, ShardItem, WorkDone};
 use super::queries;
+use super::session_end::{NotEnded, SessionEnd};
 use super::standalone::Standalone;
 use super::ticks::Ticks;
 use super::transfer::{Transfer, TransferRefused};
@@ -153,6 +154,17 @@ impl Replica {
         }
     }
 
+    /// Works on an operator's request to end a session. Call this before and after each [`Self::end_turn`], until it returns
+    /// a result. On success, that is the number of the session's ephemeral znodes.
+    pub fn advance_session_end(&mut self, now: Now, end: &mut SessionEnd) -> Option<Result<usize, NotEnded>> {
+        self.common.set_now(now);
+        let is_serving = !self.serving_state().is_leaderless();
+        end.advance(&mut self.common, is_serving, |common, session| match &mut self.mode {
+            Mode::Standalone(standalone) => standalone.end_session(common, session),
+            Mode::Member(member) => member.end_session(common, session),
+        })
+    }
+
     /// Whether this server leads, and is passing its leadership on.
     pub fn is_transferring(&self) -> bool {
         self.member().is_some_and(Member::is_transferring)
@@ -220,6 +232,7 @@ impl Replica {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.common, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.common, connection, session, at),
                 },
+                ShardItem::Evicted(connection) => self.common.note_evicted(connection),
                 ShardItem::Resuming { session, password, timeout_ms, since } => {
                     let now = self.common.now().instant;
                     self.common.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);

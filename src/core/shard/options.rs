@@ -74,6 +74,11 @@ pub struct Options {
 }
 
 impl Options {
+    /// About the most data of a znode that clients can both write and read.
+    pub fn value_bytes_max(&self) -> usize {
+        self.frame_bytes_max.min(self.client_buffer_bytes)
+    }
+
     /// The interval of periodic work: a quarter of a tick, within bounds.
     pub fn tick_period(&self) -> Duration {
         Duration::from_millis(u64::from((self.tick_ms / 4).clamp(20, 500)))

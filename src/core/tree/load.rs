@@ -58,8 +58,9 @@ pub struct Part {
     /// The kind, owner and path of each ephemeral, container or TTL znode. The tree keeps separate indexes of these
     /// znodes.
     owned: Vec<(OwnerKind, i64, SharedStr)>,
-    /// The znodes whose sequence counter is high.
+    /// The znodes whose sequence counter is high, or whose data has `value_bytes_high` bytes.
     nearly_full: Vec<SharedStr>,
+    value_bytes_high: usize,
     /// The first invalid path.
     pathless: Option<SharedStr>,
 }
@@ -87,6 +88,7 @@ impl Part {
             lists: BTreeMap::new(),
             owned: Vec::new(),
             nearly_full: Vec::new(),
+            value_bytes_high: options.value_bytes_high(),
             pathless: None,
         }
     }
@@ -122,7 +124,8 @@ impl Part {
         if znode.kind() != OwnerKind::Persistent {
             self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
         }
-        self.nearly_full.extend(znode.is_nearly_full().then(|| path.clone()));
+        let is_nearly_full = znode.is_nearly_full() || znode.data_len() >= self.value_bytes_high;
+        self.nearly_full.extend(is_nearly_full.then(|| path.clone()));
         if let Some((parent, _)) = split_path(path) {
             let parent_hash = Znode::hash(parent, self.znodes.heap_seed()) as u32;
             self.children.push(Child { parent_hash, data_len: znode.data_len() as u32, path: path.clone() });

@@ -27,6 +27,7 @@ const OPTIONS: Options = Options {
     digest_enabled: true,
     owners: OwnerOptions { extended_types: true, emulate_353: false },
     recent_bytes_max: None,
+    value_bytes_max: 1 << 20,
 };
 
 fn header(op: OpCode, zxid: i64) -> TxnHeader {
@@ -102,7 +103,10 @@ fn check(view: &View) {
         assert_eq!(znode.num_children(), children.get(path).map_or(0, BTreeSet::len), "children of {path}");
         assert_eq!(znode.list_bytes(), znode.children().map(|name| 4 + name.len()).sum::<usize>(), "list of {path}");
     }
-    let nearly_full = znodes.values().filter(|znode| znode.is_nearly_full()).map(|znode| &**znode.path());
+    let nearly_full = znodes
+        .values()
+        .filter(|znode| znode.is_nearly_full() || znode.data_len() >= OPTIONS.value_bytes_high())
+        .map(|znode| &**znode.path());
     assert_eq!(view.nearly_full().map(|znode| &**znode.path()).collect::<BTreeSet<_>>(), nearly_full.collect());
     assert_eq!(view.digest(), digest, "digest");
     assert_eq!(view.approximate_data_size(), data_size as u64, "data size");

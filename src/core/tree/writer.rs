@@ -61,15 +61,23 @@ pub struct Options {
     pub owners: OwnerOptions,
     /// The memory for [`RecentChanges`]. With `None`, the tree keeps none, and persistent watches do not catch up.
     pub recent_bytes_max: Option<usize>,
+    /// The most data that clients can both write and read. From three quarters of it, a znode is nearly full.
+    pub value_bytes_max: usize,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { hash_seed: 0, digest_enabled: true, owners: OwnerOptions::default(), recent_bytes_max: None }
+        let owners = OwnerOptions::default();
+        Self { hash_seed: 0, digest_enabled: true, owners, recent_bytes_max: None, value_bytes_max: usize::MAX }
     }
 }
 
 impl Options {
+    /// A znode with this much data is nearly full.
+    pub const fn value_bytes_high(&self) -> usize {
+        self.value_bytes_max / 4 * 3
+    }
+
     pub(super) fn node_options(&self) -> NodeOptions {
         NodeOptions { digest_enabled: self.digest_enabled, owners: self.owners }
     }
@@ -467,10 +475,10 @@ impl Tree {
         head.digest = head.digest.wrapping_add(parent.digest());
         let (parent_path, parent_acl, subtree) = (parent.path.clone(), parent.acl_id(), parent.children.subtree());
         if !was_nearly_full && parent.is_nearly_full() {
-            head.nearly_full.insert(&mut self.heap, Listed(parent_path.clone()));
+            self.list_nearly_full(parent_path.clone());
         }
 
-        let acl = self.acls.intern(&mut head.acls, &create.acl);
+        let acl = self.acls.intern(&mut self.head.acls, &create.acl);
         let stat = StatPersisted {
             czxid: zxid,
             mzxid: zxid,
@@ -485,6 +493,9 @@ impl Tree {
         let stat = znode.stat();
         assert!(!self.add(znode), "creating {path} replaced an existing znode");
         self.count_child(&parent_path, subtree, is_first, Usage::of_znode(&path, stat.data_length as usize));
+        if stat.data_length as usize >= self.options.value_bytes_high() {
+            self.list_nearly_full(path.clone());
+        }
 
         if let Some(subject) = quota_subject(&parent_path) {
             match name {
@@ -518,7 +529,7 @@ impl Tree {
         let was_nearly_full = parent.is_nearly_full();
         let subtree = parent.children.unlist(&mut self.heap, name).ok_or(ErrorCode::NO_NODE)?;
         let (parent_path, parent_acl) = (parent.path.clone(), parent.acl_id());
-        if was_nearly_full && !parent.is_nearly_full() {
+        if was_nearly_full && !parent.is_nearly_full() && parent.data_len() < self.options.value_bytes_high() {
             head.nearly_full.remove(&mut self.heap, &*parent_path);
         }
 
@@ -570,6 +581,9 @@ impl Tree {
         head.digest = head.digest.wrapping_add(znode.digest());
         head.data_size = head.data_size - bytes_before as u64 + znode.data_len() as u64;
         let (path, stat, acl) = (znode.path.clone(), znode.stat(), znode.acl_id());
+        if bytes_before.max(stat.data_length as usize) >= self.options.value_bytes_high() {
+            self.note_large_value(&path);
+        }
         self.subtrees.resize(&self.head, &path, bytes_before, stat.data_length as usize);
         self.count_usage(&path, 0, i64::from(stat.data_length) - bytes_before as i64);
         changes.push(Change {
@@ -718,7 +732,13 @@ impl Tree {
         let after = self.acls.intern(&mut head.acls, list);
         self.acls.release(&mut head.acls, before);
         if after != before {
-            head.nodes.get_mut(&mut self.heap, path).expect("the znode was just looked up").set_acl(after);
+            let znode = head.nodes.get_mut(&mut self.heap, path).expect("the znode was just looked up");
+            znode.set_acl(after);
+            // A filtered list depends on the children's ACLs, so the child's entry must count as changed.
+            let path = znode.path.clone();
+            if let Some(parent) = split_path(&path).and_then(|(parent, _)| head.nodes.get_mut(&mut self.heap, parent)) {
+                parent.children.replace_path(&mut self.heap, &path);
+            }
         }
         true
     }
@@ -735,6 +755,17 @@ impl Tree {
         if parent.is_nearly_full() {
             let path = parent.path.clone();
             self.list_nearly_full(path);
+        }
+    }
+
+    /// Updates the index of nearly full znodes for one whose data is large, or was so before.
+    #[cold]
+    fn note_large_value(&mut self, path: &SharedStr) {
+        let znode = self.head.znode(path).expect("its data was just set");
+        if znode.is_nearly_full() || znode.data_len() >= self.options.value_bytes_high() {
+            self.list_nearly_full(path.clone());
+        } else {
+            self.head.nearly_full.remove(&mut self.heap, path);
         }
     }
 

@@ -45,6 +45,9 @@ impl Capabilities {
     /// The server evaluates ClickHouse Keeper's writes, and knows the packet KEEPERWRITES.
     pub const KEEPER_WRITES: Self = Self(1 << 6);
 
+    /// The server knows the packets ENDSESSION and EVICT, with which an operator ends a session.
+    pub const END_SESSION: Self = Self(1 << 7);
+
     /// The capabilities of this server.
     pub const fn own(key: KeyUse) -> Self {
         let key = match key {
@@ -52,7 +55,8 @@ impl Capabilities {
             KeyUse::Unused => Self::SESSION_KEY.0,
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
-        Self(Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | Self::TRANSFER.0 | key)
+        let always = Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | Self::TRANSFER.0;
+        Self(always | Self::END_SESSION.0 | key)
     }
 
     /// Adds `other` to this set if `is_added`.
@@ -94,9 +98,9 @@ mod tests {
     #[test]
     fn the_flags_keep_their_places() {
         for (key, word) in [
-            (KeyUse::Unable, b"zooc\0\0\0\x27"),
-            (KeyUse::Unused, b"zooc\0\0\0\x2f"),
-            (KeyUse::InUse, b"zooc\0\0\0\x3f"),
+            (KeyUse::Unable, b"zooc\0\0\0\xa7"),
+            (KeyUse::Unused, b"zooc\0\0\0\xaf"),
+            (KeyUse::InUse, b"zooc\0\0\0\xbf"),
         ] {
             let mut out = Vec::new();
             Capabilities::own(key).encode(&mut out);

@@ -211,6 +211,33 @@ impl MultiResult<'_> {
     }
 }
 
+/// The path of a request, or of the first operation of a `multi`. It may be invalid.
+#[inline]
+pub(crate) fn first_path_bytes(op: OpCode, body: &[u8]) -> &[u8] {
+    let mut reader = Reader::new(body);
+    let is_multi = matches!(op, OpCode::MULTI | OpCode::MULTI_READ);
+    // A login begins with credentials.
+    if matches!(op, OpCode::AUTH | OpCode::SASL) || is_multi && MultiHeader::decode(&mut reader).is_err() {
+        return &[];
+    }
+    reader.buffer().ok().flatten().unwrap_or_default()
+}
+
+/// Like [`first_path_bytes`], for the `start` of a request that is too large. In a `multi`, the operation that has arrived
+/// only in part is most likely the large one.
+pub(crate) fn unfinished_path_bytes(op: OpCode, start: &[u8]) -> &[u8] {
+    let (mut reader, mut path) = (Reader::new(start), first_path_bytes(op, start));
+    while op == OpCode::MULTI
+        && let Ok(header) = MultiHeader::decode(&mut reader)
+    {
+        path = Some(first_path_bytes(header.op, reader.rest())).filter(|own| !own.is_empty()).unwrap_or(path);
+        if MultiOp::decode(header.op, &mut reader).is_err() {
+            break;
+        }
+    }
+    path
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

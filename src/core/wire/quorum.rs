@@ -103,10 +103,10 @@ packet_types! {
     ACKEPOCH = 18;
     /// Leader to observer: a committed configuration to activate.
     INFORMANDACTIVATE = 19;
-    /// Leader to follower: asks whether it could lead. The answer has the same type. Its zxid is 0 for no, or else 1
-    /// plus the follower's number of connections. This type and the next two need [`Capabilities::TRANSFER`].
+    /// Leader to follower: asks whether it could lead. The answer has the same type. Its zxid is 0 for no, or else 1.
+    /// The question's data may name a preferred leader. This type and the next two need [`Capabilities::TRANSFER`].
     CANVASS = 100;
-    /// Leader to learner: the term is over. The zxid is the id of the next leader.
+    /// Leader to learner: the term is over. The zxid is the id of the next leader, and the data says why.
     SUCCESSOR = 101;
     /// Follower to leader: asks to become the leader.
     CLAIM = 102;
@@ -117,6 +117,11 @@ packet_types! {
     /// -1 for no limit. Leader to learner: 0 if no quorum has disk space, or else -1. It is sent after each change, and
     /// needs [`Capabilities::TRANSFER`].
     DISKROOM = 105;
+    /// Learner to leader: an operator wants to end the session whose id is the zxid. This type and the next need
+    /// [`Capabilities::END_SESSION`].
+    ENDSESSION = 106;
+    /// Leader to learner: close the connection of the session whose id is the zxid. Learner to leader: it is closed.
+    EVICT = 107;
 }
 
 impl fmt::Debug for PacketType {
@@ -915,7 +920,7 @@ mod tests {
     fn leader_info_of_apache_and_ours() {
         let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), vec![5]);
         let ours = info.to_bytes();
-        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\x2f\x05");
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\xaf\x05");
         assert_eq!(LeaderInfo::decode(&ours), Ok(info));
         assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
         assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));

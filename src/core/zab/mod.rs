@@ -77,6 +77,7 @@
 mod history;
 mod leader;
 mod learner;
+mod motive;
 mod proposals;
 mod queues;
 mod run;
@@ -102,6 +103,7 @@ pub use leader::{
     Outstanding, Parting,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase};
+pub use motive::Motive;
 pub use proposals::{ProposalQueue, ProposalWriter, Proposals};
 pub use queues::QueueLimits;
 pub use run::Run;

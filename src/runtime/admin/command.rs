@@ -1,5 +1,5 @@
 //! The commands of Apache's AdminServer (`Commands`): their names, and the fields `command` and `error` that their JSON
-//! responses share. `top`, `limit` and `transfer` are our own.
+//! responses share. `top`, `limit`, `transfer`, `end_session` and `log_level` are our own.
 
 use super::four_letter::FourLetterCommand;
 use super::json::{Fields, Json};
@@ -52,6 +52,7 @@ commands! {
     Connections = "connections" | "cons", Cons;
     Dirs = "dirs", Dirs;
     Dump = "dump", Dump;
+    EndSession = "end_session", Isro;
     Environment = "environment" | "env" | "envi", Envi;
     GetTraceMask = "get_trace_mask" | "gtmk", Gtmk;
     Hash = "hash", Hash;
@@ -60,6 +61,7 @@ commands! {
     LastSnapshot = "last_snapshot" | "lsnp", Dirs;
     Leader = "leader" | "lead", Srvr;
     Limit = "limit", Isro;
+    LogLevel = "log_level", Isro;
     Monitor = "monitor" | "mntr", Mntr;
     ObserverConnectionStatReset = "observer_connection_stat_reset" | "orst", Srvr;
     Observers = "observers" | "obsr", Srvr;
@@ -90,9 +92,11 @@ impl Command {
     pub const fn needs_serving(self) -> bool {
         !matches!(
             self,
-            Self::Environment
+            Self::EndSession
+                | Self::Environment
                 | Self::GetTraceMask
                 | Self::Limit
+                | Self::LogLevel
                 | Self::Restore
                 | Self::SetTraceMask
                 | Self::SystemProperties
@@ -107,7 +111,9 @@ impl Command {
         matches!(
             self,
             Self::ConnectionStatReset
+                | Self::EndSession
                 | Self::Limit
+                | Self::LogLevel
                 | Self::ObserverConnectionStatReset
                 | Self::Restore
                 | Self::SetTraceMask

@@ -72,9 +72,12 @@ pub struct Subtree {
     pub znodes: u64,
     /// The size of their data.
     pub bytes: u64,
+    /// The bytes that the memory quota counts for them, without their ACLs.
+    #[serde(default)]
+    pub memory: u64,
 }
 
-/// The load of one or more members. The tables are sorted by requests, and the subtrees by znodes.
+/// The load of one or more members. The tables are sorted by requests, and the subtrees by memory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Top {
     /// The time that the rates cover.
@@ -136,13 +139,14 @@ impl Top {
             let rows = groups.into_iter().map(|(key, (load, servers))| Row { key, load, servers });
             *table = heaviest(rows.collect(), |row| row.load.measures());
         }
-        let mut groups = BTreeMap::<String, (u64, u64)>::new();
-        for Subtree { path, znodes, bytes } in self.subtrees.drain(..) {
+        let mut groups = BTreeMap::<String, [u64; 3]>::new();
+        for Subtree { path, znodes, bytes, memory } in self.subtrees.drain(..) {
             let sums = groups.entry(path).or_default();
-            *sums = (sums.0.saturating_add(znodes), sums.1.saturating_add(bytes));
+            sums.iter_mut().zip([memory, znodes, bytes]).for_each(|(sum, own)| *sum = sum.saturating_add(own));
         }
-        let subtrees = groups.into_iter().map(|(path, (znodes, bytes))| Subtree { path, znodes, bytes });
-        self.subtrees = heaviest(subtrees.collect(), |subtree| [subtree.znodes as f64, subtree.bytes as f64]);
+        let subtrees = heaviest(groups.into_iter().collect(), |(_, sums)| sums.map(|sum| sum as f64)).into_iter();
+        self.subtrees =
+            subtrees.map(|(path, [memory, znodes, bytes])| Subtree { path, znodes, bytes, memory }).collect();
     }
 
     const fn tables(&mut self) -> [&mut Vec<Row>; 5] {

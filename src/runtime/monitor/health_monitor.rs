@@ -214,7 +214,7 @@ impl HealthMonitor {
                 self.disk.is_start_blocked() || health.scrub.is_some_and(|scrub| scrub.unrepaired > 0)
             }
             Warning::ScrubLate => health.scrub.is_some_and(ScrubStatus::is_late),
-            Warning::SequenceHigh | Warning::ListLong => {
+            Warning::SequenceHigh | Warning::ListLong | Warning::ValueLarge => {
                 health.nearly_full.iter().any(|znode| znode.warning == *warning)
             }
             Warning::CredentialsRejected

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use zoo_core::ids::ServerId;
 use zoo_core::shard::{Sample, Traffic};
-use zoo_core::tree::{SEQUENCE_HIGH, View};
+use zoo_core::tree::{SEQUENCE_HIGH, View, ZNODE_BYTES, Znode};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::path::abridged;
 
@@ -17,6 +17,9 @@ use crate::admin::top::{Key, Load, Row, Subtree, Top};
 /// A path is heavy if it and its descendants have this part of any measure.
 const HEAVY: f64 = 1.0 / 32.0;
 const DEPTH_MAX: usize = 16;
+
+/// A subtree also needs this part of its parent. So a parent with many large children stays one row.
+const SUBTREE_SHARE: f64 = 1.0 / 5.0;
 
 /// The subtrees are estimated from this many znodes. The tree's order is that of a keyed hash, so they are a fair sample.
 const ZNODES_MAX: usize = 100_000;
@@ -35,7 +38,7 @@ pub fn load(shards: &[Traffic], server: Option<ServerId>) -> Top {
             .extend(periods.iter().flat_map(|period| period.iter()).map(|sample| (sample, load_of(sample, seconds))));
     }
     let paths: Vec<_> = samples.iter().map(|(sample, load)| (&*sample.path, load.measures())).collect();
-    for ((sample, load), end) in samples.iter().zip(heavy_ends(&paths)) {
+    for ((sample, load), end) in samples.iter().zip(heavy_ends(&paths, 0.0)) {
         let (client, operation) =
             (Some(sample.client.to_string()), Some(sample.op.name().unwrap_or("unknown").to_owned()));
         let path = (end > 0).then(|| shown(&sample.path, end));
@@ -63,24 +66,32 @@ fn load_of(sample: &Sample, seconds: f64) -> Load {
 
 /// Divides the tree into its heavy parts. This may take a tenth of a second.
 pub fn subtrees(view: &View) -> Vec<Subtree> {
-    let sample = view.iter().take(ZNODES_MAX);
-    let sample: Vec<_> = sample.map(|znode| (abridged(znode.path()), znode.data().map_or(0, <[u8]>::len))).collect();
-    let paths: Vec<_> = sample.iter().map(|(path, bytes)| (&**path, [1.0, *bytes as f64])).collect();
-    let mut parts = HashMap::<(&str, bool), [f64; 2]>::new();
-    for ((path, measures), end) in paths.iter().zip(heavy_ends(&paths)) {
+    let measures = |znode: &Znode| {
+        let memory = ZNODE_BYTES as usize + znode.path().encode_utf16().count() + data_len(znode);
+        [1.0, data_len(znode) as f64, memory as f64]
+    };
+    let sample: Vec<_> = view.iter().take(ZNODES_MAX).map(|znode| (abridged(znode.path()), measures(znode))).collect();
+    let paths: Vec<_> = sample.iter().map(|(path, measures)| (&**path, *measures)).collect();
+    let mut parts = HashMap::<(&str, bool), [f64; 3]>::new();
+    for ((path, measures), end) in paths.iter().zip(heavy_ends(&paths, SUBTREE_SHARE)) {
         add(parts.entry((&path[..end], end < path.len())).or_default(), measures);
     }
     // Like Apache's, the count has the root twice.
     let scale = (view.node_count() - 1) as f64 / paths.len() as f64;
-    let subtree = |((path, has_rest), sums): ((&str, bool), [f64; 2])| {
-        let [znodes, bytes] = sums.map(|sum| (sum * scale).round() as u64);
-        Subtree { path: if has_rest { below(path) } else { path.to_owned() }, znodes, bytes }
+    let subtree = |((path, has_rest), sums): ((&str, bool), [f64; 3])| {
+        let [znodes, bytes, memory] = sums.map(|sum| (sum * scale).round() as u64);
+        Subtree { path: if has_rest { below(path) } else { path.to_owned() }, znodes, bytes, memory }
     };
     parts.into_iter().map(subtree).collect()
 }
 
-/// For each path, the length of its deepest heavy ancestor, or its own. A top-level znode always counts as heavy.
-fn heavy_ends<const N: usize>(paths: &[(&str, [f64; N])]) -> Vec<usize> {
+fn data_len(znode: &Znode) -> usize {
+    znode.data().map_or(0, <[u8]>::len)
+}
+
+/// For each path, the length of its deepest heavy ancestor, or its own. A top-level znode always counts as heavy. Any other
+/// must also have more than this `share` of what it and its siblings have.
+fn heavy_ends<const N: usize>(paths: &[(&str, [f64; N])], share: f64) -> Vec<usize> {
     let next = |path: &str, end: usize| path[end + 1..].find('/').map_or(path.len(), |at| end + 1 + at);
     let mut ends: Vec<_> = paths.iter().map(|(path, _)| if path.is_empty() { 0 } else { next(path, 0) }).collect();
     let (mut open, mut total) = (Vec::from_iter(0..paths.len()), [0.0; N]);
@@ -90,9 +101,16 @@ fn heavy_ends<const N: usize>(paths: &[(&str, [f64; N])]) -> Vec<usize> {
         let child = |at: usize, end| &paths[at].0[..next(paths[at].0, end)];
         let mut sums = HashMap::<&str, [f64; N]>::new();
         open.iter().for_each(|&at| add(sums.entry(child(at, ends[at])).or_insert([0.0; N]), &paths[at].1));
+        let parent = |child: &str| child.rfind('/').unwrap_or(0);
+        let mut siblings = HashMap::<&str, [f64; N]>::new();
+        sums.iter().for_each(|(child, own)| add(siblings.entry(&child[..parent(child)]).or_insert([0.0; N]), own));
+        sums.retain(|child, own| {
+            let near = siblings[&child[..parent(child)]];
+            (0..N).any(|at| own[at] > (total[at] * HEAVY).max(near[at] * share))
+        });
         open.retain(|&at| {
             let child = child(at, ends[at]);
-            let is_heavy = sums[child].iter().zip(total).any(|(own, all)| *own > all * HEAVY);
+            let is_heavy = sums.contains_key(child);
             ends[at] = if is_heavy { child.len() } else { ends[at] };
             is_heavy
         });
@@ -112,18 +130,19 @@ fn below(path: &str) -> String {
     format!("{}/*", path.trim_end_matches('/'))
 }
 
-/// The fullest of the znodes that have used three quarters of their sequence numbers, or of `client_buffer_bytes` for the list
-/// of their children.
-pub fn nearly_full(view: &View, client_buffer_bytes: usize) -> Vec<NearlyFull> {
+/// The fullest of the znodes that have used three quarters of their sequence numbers, of `client_buffer_bytes` for the list
+/// of their children, or of `value_bytes_max` for their data.
+pub fn nearly_full(view: &View, client_buffer_bytes: usize, value_bytes_max: usize) -> Vec<NearlyFull> {
+    let size = |bytes: usize, max: usize| (bytes >= max / 4 * 3).then_some((bytes as u64, max as u64));
     let mut all = Vec::new();
-    for warning in [Warning::SequenceHigh, Warning::ListLong] {
-        let fill = |znode: &zoo_core::tree::Znode| match warning {
+    for warning in [Warning::SequenceHigh, Warning::ListLong, Warning::ValueLarge] {
+        let fill = |znode: &Znode| match warning {
             Warning::SequenceHigh => {
                 let used = znode.persisted().cversion;
                 (used >= SEQUENCE_HIGH).then_some((used as u64, i32::MAX as u64))
             }
-            _ => (znode.list_bytes() >= client_buffer_bytes / 4 * 3)
-                .then(|| (znode.list_bytes() as u64, client_buffer_bytes as u64)),
+            Warning::ListLong => size(znode.list_bytes(), client_buffer_bytes),
+            _ => size(data_len(znode), value_bytes_max),
         };
         let mut found: Vec<_> =
             view.nearly_full().take(EXAMINED_MAX).filter_map(|znode| Some((fill(znode)?, znode))).collect();
@@ -157,7 +176,8 @@ mod tests {
             let (path, kind) = (format!("/zookeeper/{zxid}").into(), CreateKind::Persistent);
             let create = CreateTxn { path, data: None, acl: AclList::OPEN, kind, parent_cversion };
             tree.apply(&header, &Txn::Create(create), &mut Vec::new());
-            let found: Vec<_> = nearly_full(tree.view(), usize::MAX).iter().map(ToString::to_string).collect();
+            let found: Vec<_> =
+                nearly_full(tree.view(), usize::MAX, usize::MAX).iter().map(ToString::to_string).collect();
             assert_eq!(found, ["/zookeeper has used 75 % of its sequence numbers"][..expected]);
         }
     }
@@ -170,7 +190,8 @@ mod tests {
         paths.extend(
             others.into_iter().chain(["/app/x/y", "/quiet/x", "/quiet", "/", ""].map(|path| (path, [0.1, 0.0]))),
         );
-        let shown: Vec<_> = paths.iter().zip(heavy_ends(&paths)).map(|((path, _), end)| shown(path, end)).collect();
+        let shown: Vec<_> =
+            paths.iter().zip(heavy_ends(&paths, 0.0)).map(|((path, _), end)| shown(path, end)).collect();
         assert!(shown[..100].iter().all(|path| path == "/app/queue/*"));
         assert_eq!(
             shown[100..],

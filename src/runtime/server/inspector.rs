@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 pub use self::console::ClientPort;
 
 use super::guesses::Guesses;
+use super::messages::ToReplicaInbox;
 use super::shard::{SharedState, ToShardInbox};
 use crate::admin::FourLetterCommand;
 use crate::admin::backup::BackupStatus;
@@ -27,6 +28,7 @@ use crate::os::executor::inbox::{Sender, TrySendError};
 #[derive(Clone)]
 pub struct Inspector {
     shards: Arc<[Sender<ToShardInbox>]>,
+    replica: Sender<ToReplicaInbox>,
     shared: Arc<SharedState>,
 }
 
@@ -57,8 +59,12 @@ impl From<TooLarge> for Unavailable {
 }
 
 impl Inspector {
-    pub(super) const fn new(shards: Arc<[Sender<ToShardInbox>]>, shared: Arc<SharedState>) -> Self {
-        Self { shards, shared }
+    pub(super) const fn new(
+        shards: Arc<[Sender<ToShardInbox>]>,
+        replica: Sender<ToReplicaInbox>,
+        shared: Arc<SharedState>,
+    ) -> Self {
+        Self { shards, replica, shared }
     }
 
     /// Returns the server's health. The call gives the server's threads no work, and does not wait for them.

@@ -2,9 +2,11 @@
 
 use std::ops::Range;
 
+use tokio::sync::oneshot;
 use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::Reloaded;
 use zoo_core::replica::message::ShardBatch;
+use zoo_core::replica::{NotEnded, SessionEnd};
 use zoo_core::storage::engine::{Command, Report};
 use zoo_core::time::Instant;
 use zoo_core::tree::Tree;
@@ -19,6 +21,8 @@ pub(super) enum ToReplicaInbox {
     Query(Query),
     /// One shard's part of the answer.
     QueryPart(Query, Box<ShardPart>),
+    /// An operator ends a session.
+    EndSession(SessionEnd, SessionEndReply),
     /// From the log thread.
     Log(LogMessage),
     /// Finish the accepted requests, then exit.
@@ -26,6 +30,9 @@ pub(super) enum ToReplicaInbox {
     /// Exit as in a power failure: nothing more is made durable or sent.
     Crash,
 }
+
+/// Takes the number of the ephemeral znodes that the session had.
+pub(super) type SessionEndReply = oneshot::Sender<Result<usize, NotEnded>>;
 
 /// A message from the replica to the log thread.
 pub(super) enum LogCommand {

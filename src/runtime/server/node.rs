@@ -558,7 +558,7 @@ impl Server {
 
     /// Returns a handle that reports the server's status to other threads.
     pub fn inspector(&self) -> Inspector {
-        Inspector::new(self.to_shards.clone(), self.shared.clone())
+        Inspector::new(self.to_shards.clone(), self.to_replica.clone(), self.shared.clone())
     }
 
     /// Returns a function that starts a clean shutdown from any thread. The server finishes the accepted requests, and

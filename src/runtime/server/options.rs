@@ -144,6 +144,7 @@ impl Options {
                 hash_seed,
                 owners: pipeline.owners(),
                 recent_bytes_max: Some(tree::RecentChanges::BYTES_MAX),
+                value_bytes_max: shard::FRAME_BYTES_MAX,
                 ..tree::Options::default()
             },
             pipeline,

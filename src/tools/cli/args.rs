@@ -10,7 +10,9 @@ use super::backup::BackupCommand;
 use super::certs::CertsArgs;
 use super::configure::ConfigArgs;
 use super::dev::DevArgs;
+use super::end_session::EndSessionArgs;
 use super::limit::LimitArgs;
+use super::log_level::LogLevelArgs;
 use super::purge::PurgeArgs;
 use super::sessions::SessionArgs;
 use super::survey::SurveyArgs;
@@ -77,6 +79,10 @@ pub(super) enum Command {
     Limit(LimitArgs),
     /// Move the leadership to another member, without an election.
     Transfer(TransferArgs),
+    /// End a client's session, and so free its locks.
+    EndSession(EndSessionArgs),
+    /// Change the log level of running servers for a while.
+    LogLevel(LogLevelArgs),
     /// Measure the throughput and latency of any ZooKeeper server.
     Bench(Box<BenchArgs>),
     /// Import the data of an Apache ZooKeeper server.
@@ -272,6 +278,10 @@ pub(super) struct RunArgs {
     /// With --check: accept keys that neither this server nor Apache's knows.
     #[arg(long, requires = "check")]
     pub(super) allow_unknown_keys: bool,
+
+    /// With --check: print the values as one JSON object.
+    #[arg(long, requires = "check")]
+    pub(super) json: bool,
 }
 
 const RUN_AFTER_HELP: &str = "\

@@ -9,7 +9,7 @@ const COMMON: [&str; 7] = ["connections", "outstanding", "rate", "duration", "da
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Serve", &["run", "dev", "transfer", "certs", "import", "export"]),
     ("Use", &["shell", "bench"]),
-    ("Watch", &["status", "top", "limit", "generate"]),
+    ("Watch", &["status", "top", "limit", "end-session", "log-level", "generate"]),
     ("Back up", &["backup"]),
     ("Repair", &["log", "snapshot", "repair", "discard", "recover", "purge"]),
 ];
@@ -44,7 +44,7 @@ fn grouped(command: Command) -> Command {
         template += &format!("\n{header}{heading}:{header:#}\n");
         for own in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let about = own.get_about().cloned().unwrap_or_default();
-            template += &format!("  {literal}{:10}{literal:#}{about}\n", own.get_name());
+            template += &format!("  {literal}{:13}{literal:#}{about}\n", own.get_name());
         }
     }
     command.help_template(format!("{template}\n{header}Options:{header:#}\n{{options}}{{after-help}}"))

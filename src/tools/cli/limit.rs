@@ -14,9 +14,7 @@ use super::failure::Failure;
 use super::survey::SurveyArgs;
 use super::survey::admin::{Member, Members, NAME_MEMBERS, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
-use crate::common::columns::printable;
-use crate::common::election;
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_text;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -56,6 +54,10 @@ pub(super) struct LimitArgs {
     #[arg(long)]
     force: bool,
 
+    /// Print the result as one JSON object.
+    #[arg(long)]
+    json: bool,
+
     #[command(flatten)]
     survey: SurveyArgs,
 }
@@ -63,34 +65,20 @@ pub(super) struct LimitArgs {
 pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     // clap would repeat the text, which may hold a password.
     let client = args.client.parse::<ClientName>().map_err(|error| Failure::new(EXIT_CONFIG, error, None, None))?;
-    // A limit needs no leader, and may be the cure for the elections. But the list of members may need a session.
-    let mut members = election::outlast(
-        election::WAIT_MAX,
-        || Members::find(&args.survey, true),
-        |found| found.as_ref().is_ok_and(|members| members.is_any_electing() && !members.are_listed()),
-    )?;
+    let mut members = Members::find_for_change(&args.survey)?;
     let body = |mode: &str| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes, "remove": args.remove, mode: true });
     let changing = accepting(&mut members, args, &body("check"))?;
     let limit =
         LimitStatus { server: None, client: Some(client.to_string()), requests: args.requests, bytes: args.bytes };
     let result = if args.remove { format!("{client} has no limit any more") } else { limit.to_string() };
-    let mut missing = members.missing.clone();
-    for (Member { address, .. }, response) in changing.iter().zip(members.run(&changing, "limit", Some(&body("force"))))
-    {
-        match response {
-            Ok(_) => print_text(&format!("{address}: {result}\n")),
-            Err(problem) => missing.push((address.clone(), problem)),
-        }
-    }
-    if !args.remove {
+    let json = args.json.then(|| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes }));
+    let code = members.change(&changing, ("limit", &body("force")), &result, json);
+    if !args.remove && !args.json {
         let rates = [("requests", args.requests), ("bytes", args.bytes)];
         let rates: String = rates.iter().filter_map(|(name, rate)| Some(format!(" {name}={}", (*rate)?))).collect();
         print_text(&format!("A restart removes the limit. To keep it, add to zoo.cfg: zoo.limit.1={client}{rates}\n"));
     }
-    for (address, reason) in &missing {
-        print_error(printable(&[format!("zoo-server: {address} may lack the change: {reason}")]).trim_end());
-    }
-    Ok(ExitCode::from(if missing.is_empty() { 0 } else { EXIT_FAILED }))
+    Ok(code)
 }
 
 /// The members that need the change, if it is valid and none of them denies the right to it. Adds those that cannot take it

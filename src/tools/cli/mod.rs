@@ -8,6 +8,7 @@ mod configure;
 mod describe;
 mod dev;
 mod discard;
+mod end_session;
 mod failure;
 mod fault;
 mod folder;
@@ -15,6 +16,7 @@ mod generate;
 mod help;
 mod limit;
 mod log;
+mod log_level;
 mod machine;
 mod notify;
 mod purge;
@@ -126,6 +128,8 @@ fn run_command(command: Command, fault_injection: FaultInjection) -> ExitCode {
         Command::Top(args) => takeover::ended(top::run(&args)),
         Command::Limit(args) => takeover::ended(limit::run(&args)),
         Command::Transfer(args) => takeover::ended(transfer::run(&args)),
+        Command::EndSession(args) => takeover::ended(end_session::run(&args)),
+        Command::LogLevel(args) => takeover::ended(log_level::run(&args)),
         Command::Bench(args) => bench::run(&args),
         Command::Import(args) => takeover::import(&args),
         Command::Export(args) => takeover::export(&args),

@@ -18,13 +18,17 @@ use zoo_runtime::os::process::terminal::SingleKeys;
 use super::EXIT_FAILED;
 use super::failure::Failure;
 use super::survey::SurveyArgs;
-use super::survey::admin::{Members, NAME_MEMBERS};
+use super::survey::admin::{Members, NAME_MEMBERS, missing_json, success};
 use crate::common::columns::{aligned, grouped, printable, size};
 use crate::common::election;
 use crate::common::logging::{print_screen, print_text};
 use crate::common::units::{count_in, parse_duration};
 
 const REFRESH_PERIOD: Duration = Duration::from_secs(2);
+
+/// A server builds its report with a low priority, so on a busy machine that may take this many times `--timeout`. A silent
+/// server is left out before that, because it does not even report its health.
+const PATIENCE: u32 = 6;
 
 /// A smaller share may rest on a single sample.
 const SHARE_MIN: f64 = 0.005;
@@ -36,7 +40,9 @@ Examples:
   zoo-server top --json | jq -r '.clients[0].client'
 
 The figures are estimates from samples. A path that ends with /* stands for the rest below it. You see a path only as far as you \
-may list its ancestors.
+may list its ancestors. The subtrees are ordered by the memory that the quota counts.
+
+A server that responds within --timeout gets six times as long for its report.
 
 Exit code: 0 if all members are included; 1 if one is missing; 2 for bad arguments.";
 
@@ -44,7 +50,7 @@ Exit code: 0 if all members are included; 1 if one is missing; 2 for bad argumen
 #[derive(Args, Clone, Debug)]
 #[command(after_help = AFTER_HELP)]
 pub(super) struct TopArgs {
-    /// The measure that orders the rows.
+    /// The measure that orders the rows of the load.
     #[arg(long, value_enum, default_value_t = Sort::Requests)]
     sort: Sort,
 
@@ -87,9 +93,7 @@ pub(super) fn run(args: &TopArgs) -> Result<ExitCode, Failure> {
     }
     let (top, missing) = collect(args, election::WAIT_MAX)?;
     if args.json {
-        let missing: Vec<_> =
-            missing.iter().map(|(own, reason)| json!({ "address": own.to_string(), "reason": reason })).collect();
-        print_text(&format!("{:#}\n", wire::merged(json!({ "missing": missing }), &top)));
+        print_text(&format!("{:#}\n", wire::merged(json!({ "missing": missing_json(&missing) }), &top)));
     } else {
         print_text(&printable(&lines(&top, &missing, args.sort, args.rows as usize)));
     }
@@ -148,9 +152,13 @@ fn collect(args: &TopArgs, wait_max: Duration) -> Result<Collected, Failure> {
         |found| found.as_ref().is_ok_and(Members::are_all_electing),
     )?;
     let (mut all, mut missing) = (Top::default(), members.missing.clone());
-    let responses = members.run(&members.reached, &format!("top?seconds={}", args.last.as_secs()), None);
+    let command = format!("top?seconds={}", args.last.as_secs());
+    let responses = members.call(&members.reached, &command, None, args.survey.timeout * PATIENCE);
     for (member, response) in members.reached.iter().zip(responses) {
-        match response.and_then(|object| serde_json::from_value(object).map_err(|error| error.to_string())) {
+        match response
+            .and_then(success)
+            .and_then(|object| serde_json::from_value(object).map_err(|error| error.to_string()))
+        {
             Ok(top) => all.merge(top),
             Err(problem) => missing.push((member.address.clone(), problem)),
         }
@@ -158,9 +166,6 @@ fn collect(args: &TopArgs, wait_max: Duration) -> Result<Collected, Failure> {
     for rows in [&mut all.clients, &mut all.addresses, &mut all.details, &mut all.paths, &mut all.operations] {
         let weight = |row: &Row| row.load.measures()[args.sort as usize];
         rows.sort_by(|one, other| weight(other).total_cmp(&weight(one)));
-    }
-    if args.sort == Sort::Bytes {
-        all.subtrees.sort_by_key(|subtree| std::cmp::Reverse(subtree.bytes));
     }
     Ok((all, missing))
 }
@@ -218,9 +223,9 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         lines.extend(table(&[headings, &["SHARE", "REQUESTS/S", "BYTES/S", "EVENTS/S", servers]].concat(), rows));
     }
     let subtrees = top.subtrees.iter().take(rows_max);
-    let subtrees =
-        subtrees.map(|subtree| vec![subtree.path.clone(), grouped(subtree.znodes), size(subtree.bytes as f64)]);
-    lines.extend(table(&["SUBTREE", "ZNODES", "DATA"], subtrees));
+    let subtrees = subtrees
+        .map(|own| vec![own.path.clone(), grouped(own.znodes), size(own.bytes as f64), size(own.memory as f64)]);
+    lines.extend(table(&["SUBTREE", "ZNODES", "DATA", "MEMORY"], subtrees));
     lines
 }
 

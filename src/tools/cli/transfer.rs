@@ -29,7 +29,8 @@ Examples:
   zoo-server transfer --to-member 2 --server zk1,zk2,zk3
 
 Clients keep their connections. You need the same rights as for `zoo-server limit`. Before a restart, this command is not \
-needed: a leader transfers its leadership when it gets SIGTERM.
+needed: a leader transfers its leadership when it gets SIGTERM. The new leader stays for at least 300 ticks, even \
+if zoo.preferredLeaders does not list it.
 
 Exit code: 0 if the member has its new role; 1 if the transfer failed; 2 for bad arguments.";
 
@@ -49,6 +50,10 @@ pub(super) struct TransferArgs {
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = parse_duration)]
     #[arg(num_args = 0..=1, default_missing_value = "5m")]
     wait: Duration,
+
+    /// Print the result as one JSON object.
+    #[arg(long)]
+    json: bool,
 
     #[command(flatten)]
     survey: SurveyArgs,
@@ -80,8 +85,7 @@ fn attempt(args: &TransferArgs) -> Result<ExitCode, Setback> {
     if args.from_member.is_some()
         && matches!(member.health.role, Some(ServingState::Following | ServingState::Observing))
     {
-        print_text(&format!("nothing to do: {address} does not lead\n"));
-        return Ok(ExitCode::SUCCESS);
+        return Ok(report(args, member, member.health.leader, &format!("nothing to do: {address} does not lead")));
     }
     let responses = members.run(asked, "transfer", Some(&json!({ "lead": args.to_member.is_some() })));
     members.check_rights(asked, &responses)?;
@@ -94,8 +98,8 @@ fn attempt(args: &TransferArgs) -> Result<ExitCode, Setback> {
     loop {
         match members.health(member).and_then(|health| health.role.zip(health.leader)) {
             Some((present, leader)) if present == role => {
-                print_text(&format!("{address} now serves as {}; server {} leads\n", role.name(), leader.0));
-                return Ok(ExitCode::SUCCESS);
+                let text = format!("{address} now serves as {}; server {} leads", role.name(), leader.0);
+                return Ok(report(args, member, Some(leader), &text));
             }
             // The request has gone to a leader that was about to fail.
             Some((ServingState::Following, leader)) if member.health.leader.is_some_and(|old| old != leader) => {
@@ -110,6 +114,13 @@ fn attempt(args: &TransferArgs) -> Result<ExitCode, Setback> {
         }
         thread::sleep(POLL_INTERVAL);
     }
+}
+
+fn report(args: &TransferArgs, asked: &Member, leader: Option<ServerId>, text: &str) -> ExitCode {
+    let before = asked.health.leader;
+    let object = json!({ "leader": leader, "previous_leader": before, "transferred": leader != before });
+    print_text(&if args.json { format!("{object:#}\n") } else { format!("{text}\n") });
+    ExitCode::SUCCESS
 }
 
 /// Whether an election explains the member's refusal.

@@ -14,22 +14,19 @@ use std::thread;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use zoo_runtime::admin::iso_time;
-use zoo_runtime::os::{clock, executor};
+use zoo_runtime::os::clock;
 
 use super::log_args::{LogArgs, LogFormat};
 use super::log_limit::LogLimit;
 use super::terminal;
 use crate::config::without_secrets;
+use crate::log_level;
 
 /// Maximum size of buffered output. It holds the lines of 5,000 sessions that expire at once.
 const WAITING_BYTES_MAX: usize = 2 << 20;
-
-/// The targets of this program's own lines.
-const TARGETS: [&str; 8] = ["server", "ensemble", "storage", "backup", "import", "client", "session", "http"];
 
 /// The longest time that the program waits at exit for buffered log output to be written. The last line says why the
 /// program ends, so it must also arrive on a starved machine.
@@ -37,50 +34,21 @@ const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 /// Starts logging. If `--log-level` is invalid, the error message quotes its value.
 pub(crate) fn start(args: &LogArgs) -> Result<(), String> {
-    // The shell's line editor logs each key, also those of a password.
-    let silent = [executor::NOISY_LOG_TARGET, "rustyline"].map(|target| (target, LevelFilter::OFF));
-    let filter = quiet_libraries(parse_filter(&args.log_level)?).with_targets(silent);
+    let filter =
+        log_level::layer(&args.log_level).map_err(|problem| format!("--log-level {}: {problem}", args.log_level))?;
     let no_thread = |error| format!("cannot start a thread: {error}");
     thread::Builder::new().name("zoo-stderr".to_owned()).spawn(|| WAITING.write_loop()).map_err(no_thread)?;
     let limit = LogLimit::start().map_err(no_thread)?;
     let _ = LIMIT.set(limit.clone());
     WAITING.lock().has_writer = true;
     IS_JSON.store(args.log_format == LogFormat::Json, Ordering::Relaxed);
-    let builder =
-        tracing_subscriber::fmt().with_max_level(LevelFilter::TRACE).with_writer(|| Line).log_internal_errors(false);
+    let lines = tracing_subscriber::fmt::layer().with_writer(|| Line).log_internal_errors(false);
+    let registry = tracing_subscriber::registry().with(filter);
     let started = match args.log_format {
-        LogFormat::Text => builder.with_ansi(false).finish().with(filter).with(limit).try_init(),
-        LogFormat::Json => builder.json().flatten_event(true).finish().with(filter).with(limit).try_init(),
+        LogFormat::Text => registry.with(lines.with_ansi(false)).with(limit).try_init(),
+        LogFormat::Json => registry.with(lines.json().flatten_event(true)).with(limit).try_init(),
     };
     started.map_err(|error| error.to_string())
-}
-
-/// Parses `--log-level`. `Targets` alone would take a mistyped level for a target, and an empty one for `error`. Either
-/// would hide warnings.
-fn parse_filter(filter: &str) -> Result<Targets, String> {
-    let is_level = |name: &str| !name.is_empty() && name.parse::<LevelFilter>().is_ok();
-    let is_valid = |part: &str| match part.split_once('=') {
-        Some((target, level)) => TARGETS.contains(&target) && is_level(level),
-        None => TARGETS.contains(&part) || is_level(part),
-    };
-    let parts = filter.split(',').filter(|part| !part.is_empty()).collect::<Vec<_>>().join(",");
-    match parts.split(',').find(|part| !is_valid(part)) {
-        Some(part) => Err(format!(
-            "--log-level {filter}: {part:?} is not a level (off, error, warn, info, debug, trace) or TARGET=LEVEL; the \
-             targets are {}",
-            TARGETS.join(", ")
-        )),
-        None => parts.parse().map_err(|error| format!("--log-level {filter}: {error}")),
-    }
-}
-
-/// Leaves the libraries out of the level `info`. They use it for details, such as each retry of a request.
-fn quiet_libraries(filter: Targets) -> Targets {
-    if filter.default_level() != Some(LevelFilter::INFO) {
-        return filter;
-    }
-    let own = TARGETS.map(|target| (target, LevelFilter::INFO));
-    Targets::new().with_default(LevelFilter::WARN).with_targets(own).with_targets(filter)
 }
 
 /// The rate limiter, once logging has started.
@@ -255,40 +223,8 @@ pub(crate) fn lost_output() -> Option<&'static io::Error> {
 mod tests {
     use super::*;
 
-    /// This test takes the log targets from the monitoring guide. `tests/layers.rs` checks that the guide lists every
-    /// target that the code uses.
-    #[test]
-    fn every_target_of_the_guide_is_accepted() {
-        let (_, table) =
-            include_str!("../../guide/operate/monitoring.md").split_once("| Target | Subject |").expect("the table");
-        let targets: Vec<_> = table.lines().skip(2).map_while(|row| row.split('`').nth(1)).collect();
-        assert!(targets.contains(&"server"), "{targets:?}");
-        for target in targets {
-            let filter = parse_filter(&format!("warn,{target}=debug,")).expect("a valid filter");
-            assert_eq!(filter.default_level(), Some(LevelFilter::WARN));
-            assert!(filter.would_enable(target, &tracing::Level::DEBUG));
-        }
-    }
-
-    #[test]
-    fn info_applies_to_our_targets_only() {
-        let filter = quiet_libraries(parse_filter("info,storage=debug,session=warn").expect("a valid filter"));
-        let has_info =
-            ["client", "session", "object_store::client"].map(|it| filter.would_enable(it, &tracing::Level::INFO));
-        assert_eq!(has_info, [true, false, false]);
-        assert!(filter.would_enable("storage", &tracing::Level::DEBUG));
-        assert!(filter.would_enable("object_store::client", &tracing::Level::WARN));
-    }
-
     #[test]
     fn no_value_can_forge_a_line() {
         assert_eq!(as_one_line("error=ü\nERROR \x1b\n"), "error=ü\\u000aERROR \\u001b\n");
-    }
-
-    #[test]
-    fn a_mistake_that_would_hide_warnings_is_rejected() {
-        for filter in ["warn,storag=debug", "inf", "info,server=", "=debug", "info=debug", "", ","] {
-            assert!(parse_filter(filter).is_err(), "{filter}");
-        }
     }
 }

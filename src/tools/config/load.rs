@@ -288,6 +288,7 @@ fn assemble(
     client::read(settings, &mut server)?;
     throttling::read(settings, &mut server.shard.core);
     sharing::read(settings, &mut server.shard.core)?;
+    server.tree.value_bytes_max = server.shard.core.value_bytes_max();
     security::read(settings, &mut monitors, secure_by, &mut server)?;
     let pending_krb5_conf = sasl::read(settings, &mut server)?;
     monitors.add_peers(&server);

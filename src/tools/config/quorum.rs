@@ -16,7 +16,7 @@ use super::key::{declare, key};
 use super::members::{MemberLines, Own};
 use super::notices::{Notice, NoticeKind};
 use super::session;
-use super::settings::{Settings, parse_interval};
+use super::settings::{Setting, Settings, parse_interval};
 
 declare! {
     STANDALONE = key("standaloneEnabled").or("true").file_only();
@@ -27,6 +27,7 @@ declare! {
     SYNC_LIMIT = key("syncLimit").file_only();
     CONNECT_LIMIT = key("connectToLearnerMasterLimit").file_only();
     FAILOVER = key("zoo.failover").or("1s");
+    PREFERRED_LEADERS = key("zoo.preferredLeaders").for_ensemble();
     EPOCH_WAIT = key("leader.maxTimeToWaitForEpoch").for_ensemble();
     FORCE_SNAPSHOT = key("forceSnapshotSync").or("false").for_ensemble();
     LOCAL_SESSIONS = key("localSessionsEnabled").or("false").file_only().for_ensemble();
@@ -96,7 +97,7 @@ pub(super) fn read(
     read_replica(settings, options.shard.core.tick_ms, &mut member.replica)?;
     read_peers(settings, &member.replica.zab, &mut member.peers)?;
     let (leader_serves, may_start_empty) = (settings.get(LEADER_SERVES).value != "no", settings.flag(AUTOCREATE));
-    let oracle = settings.text(ORACLE);
+    let (oracle, preferred) = (settings.text(ORACLE), settings.text(PREFERRED_LEADERS));
     let line = my_id.map(|id| members.own(id, multi_address)).transpose()?.flatten();
     if is_alone(&ensemble, line.as_ref(), rules, lines)? {
         notice_standalone(settings, lines);
@@ -114,6 +115,9 @@ pub(super) fn read(
     if let Some(setting) = settings.text(PEER_TYPE).filter(|_| own.peer_type != stated_role) {
         settings.adjusted(&setting, "ignored, this server's server.N line sets a different role");
     }
+    if let Some(setting) = preferred {
+        member.replica.preferred_leaders = preferred_leaders(settings, &setting, &ensemble, options)?;
+    }
     let (last_seen, EnsembleOptions { replica, peers, .. }) = (members.last_seen(multi_address)?, &mut member);
     replica.configurations = Configurations::new(Arc::new(ensemble.clone()), last_seen.clone().map(Arc::new));
     (replica.change_rules, replica.has_observer_masters) = (rules, peers.observer_master_port.is_some());
@@ -127,6 +131,26 @@ pub(super) fn read(
     let named_file = members.named_file.clone();
     let quorum = QuorumConfig { ensemble, last_seen, own, rules, config_files, named_file, in_zoo_cfg, in_data_dir };
     Ok(Participation { quorum: Some(quorum), own: line })
+}
+
+/// A reconfiguration may remove a preferred leader, or add it later. That must not prevent a start.
+fn preferred_leaders(
+    settings: &mut Settings,
+    setting: &Setting,
+    ensemble: &Membership,
+    options: &Options,
+) -> Result<Vec<ServerId>, ConfigError> {
+    const ADVICE: &str = "list voters by the N of their server.N lines, as in 1,2";
+    let ids: Result<Vec<_>, _> = setting.value.split(',').map(|id| id.trim().parse().map(ServerId)).collect();
+    let ids = ids.map_err(|_| setting.is_not("a list of server ids", ADVICE))?;
+    for id in ids.iter().filter(|id| !ensemble.is_participant(**id) || ensemble.weight(**id) == 0) {
+        let problem = format!("server {} has no vote, so it cannot lead", id.0);
+        if !options.pipeline.reconfig_enabled {
+            return Err(setting.refuse(problem, ADVICE));
+        }
+        settings.adjusted(setting, problem);
+    }
+    Ok(ids)
 }
 
 fn read_role(settings: &mut Settings) -> Result<PeerType, ConfigError> {

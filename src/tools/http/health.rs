@@ -46,8 +46,9 @@ fn respond(
     passes: impl FnOnce(State) -> bool,
     body: fn(&Health) -> Value,
 ) -> Response {
-    if ![Method::GET, Method::HEAD].contains(request.method()) {
-        return method_not_allowed("GET, HEAD");
+    // HAProxy checks with OPTIONS by default.
+    if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
+        return method_not_allowed("GET, HEAD, OPTIONS");
     }
     let starting = |_| Health { voters: context.options.voters, ..Health::new(State::Starting) };
     let health = health_for(context, peer, request.headers()).unwrap_or_else(starting);

@@ -62,6 +62,8 @@ pub struct ClientRules {
     pub names: ClientNames,
     /// The longest response that clients accept (`zoo.clientMaxBuffer`).
     pub buffer_bytes: usize,
+    /// The most data of a znode that clients can both write and read.
+    pub value_bytes_max: usize,
     /// Whether the operator means to keep out the clients of other machines, unless they log in or have a certificate.
     pub requires_login: bool,
 }
@@ -80,6 +82,7 @@ impl ClientRules {
             tls: tls.map(|tls| tls.acceptor.clone()),
             names: tls.map(|tls| tls.client_names).unwrap_or_default(),
             buffer_bytes: shard.core.client_buffer_bytes,
+            value_bytes_max: shard.core.value_bytes_max(),
             requires_login: !schemes.is_empty() && !schemes.contains("ip") || is_local && needs_certificate,
         }
     }
@@ -106,7 +109,7 @@ pub struct CommandOptions {
     pub snapshot: Access,
     /// Who may run the `restore` command (`admin.restore.enabled`).
     pub restore: Access,
-    /// Who may run `limit` and `shed_connections` (`admin.clientControl.enabled`).
+    /// Who may run `limit` and the other commands that control the server (`admin.clientControl.enabled`).
     pub control: Access,
     /// The minimum time between two snapshots, and between two restores (`admin.rateLimiterIntervalInMS`).
     pub interval: Duration,

@@ -82,6 +82,7 @@ CASES = {
     "ZooDataDamaged": (alone(warning="data_damaged"), lambda minute: alone(warning="data_damaged" if minute > 8 else None), ()),
     "ZooScrubLate": (alone(warning="scrub_late"), alone(), ()),
     "ZooSequenceHigh": (alone(warning="sequence_high", **{'zoo_nearly_full_ratio{warning="sequence_high",path="/a"}': 0.8}), alone(), ()),
+    "ZooValueLarge": (alone(warning="value_large", **{'zoo_nearly_full_ratio{warning="value_large",path="/a"}': 0.8}), alone(), ()),
     "ZooListLong": (alone(warning="list_long", **{'zoo_nearly_full_ratio{warning="list_long",path="/a"}': 0.8}), alone(), ()),
     "ZooBackupLate": (alone(warning="backup_late"), lambda minute: alone(warning="backup_late" if minute % 2 else None), ()),
     "ZooDiskSpaceLow": (lambda minute: alone(warning="disk_low" if minute % 2 else "disk_full"), alone(), ()),

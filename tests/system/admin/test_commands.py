@@ -203,7 +203,7 @@ def compare_http(release, apache, ours):
         if method == "OPTIONS" and has_backup_commands(release):
             assert theirs.headers["Allow"] == mine.headers["Allow"]
     listed = re.findall(r">(\w+)</a>", fetch(ours, "/commands").body.decode())
-    assert len(listed) == 32 and set(listed) - set(NAMES) == {"limit", "shed_connections", "top", "transfer"}
+    assert len(listed) == 34 and set(listed) - set(NAMES) == {"end_session", "limit", "log_level", "shed_connections", "top", "transfer"}
     # Apache 3.9 throws a NullPointerException.
     assert command(ours, "ruok", "POST").status == 405
     assert fetch(ours, "/commandsruok").status == 404

@@ -76,7 +76,7 @@ def test_standalone(start_admin):
         assert (head.status, head.body, head.headers["Content-Type"]) == (200, b"", "application/json"), head
         assert head.headers["Cache-Control"] == "no-store"
         post = fetch(server, path, "POST")
-        assert (post.status, post.headers["Allow"]) == (405, "GET, HEAD"), post
+        assert (post.status, post.headers["Allow"]) == (405, "GET, HEAD, OPTIONS"), post
     assert fetch(server, "/health/ready?allow=electing").status == 400
     both = wait_status("healthy", server.address, admin_address(server))
     assert column(both, "role") == ["standalone"] * 2 and len(set(column(both, "zxid"))) == 1, both

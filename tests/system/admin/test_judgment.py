@@ -118,7 +118,7 @@ def test_full_disk(mount, start_admin):
 
 
 def test_full_memory(start_admin):
-    server = start_admin(KEYS | SMALL_SEGMENTS | {"zoo.memory.quota": "4m"})
+    server = start_admin(KEYS | SMALL_SEGMENTS | {"zoo.memory.quota": "4m", "jute.maxbuffer": 1_500_000})
     client = Client(server)
     assert all(client.create(f"/{number}", bytes(900_000)).err == OK for number in range(4))
     wait_for("`status` shows the use", lambda: " 85% " in zoo_server("status", "--server", server.address).stdout)

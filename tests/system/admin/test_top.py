@@ -1,4 +1,4 @@
-"""`zoo-server top` and `limit`, the fair share, and the warning about long lists."""
+"""`zoo-server top` and `limit`, the fair share, and the warnings about long lists and large values."""
 
 import json
 import os
@@ -11,7 +11,21 @@ import pytest
 
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import client_port_status, zoo_server
-from tests.system.lib.frames import ALL, OPEN, Op, auth_body, create_body, digest_id, i32, path_watch, set_data_body, string
+from tests.system.lib.frames import (
+    ALL,
+    CLOSED,
+    OPEN,
+    Op,
+    auth_body,
+    create_body,
+    digest_id,
+    i32,
+    multi_body,
+    path_version,
+    path_watch,
+    set_data_body,
+    string,
+)
 from tests.system.lib.servers import spawn_child, zoo_binary
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.lib.web import admin_address, admin_keys, command, fetch
@@ -62,15 +76,68 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
         "path": "/app/blob",
         "znodes": 1,
         "bytes": 100_000,
+        "memory": 100_169,
     }
     assert 14_000 < found["total"]["requests"] * found["seconds"] < 28_000, found
-    assert top(server)["subtrees"][0] == {"path": "/app/queue/*", "znodes": 300, "bytes": 0}
+    assert top(server)["subtrees"][1] == {"path": "/app/queue/*", "znodes": 300, "bytes": 0, "memory": 52_090}
     # These events outweigh the earlier requests, so the sample cannot miss them.
     writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", b"", -1)] * 5000)
     assert top(server, "--sort", "events")["clients"][0]["client"] == "ip:127.0.0.4"
     table = run("top", "--server", admin_address(server), "--last", "1m").splitlines()
     assert table[2].split()[0] == "CLIENT" and table[3].split()[0] == "ip:127.0.0.2", table
     assert command(server, "top?seconds=0").status == 400
+
+
+def test_top_ranks_whole_subtrees_by_what_the_quota_counts(start_admin):
+    server = start_admin(KEYS)
+    client = connect(server)
+    assert all(client.create(path).err == OK for path in ("/jobs", "/blobs")) and client.create("/config", bytes(1000)).err == OK
+    client.ask_all(Op.CREATE, [create_body(f"/jobs/{key:034}", b"", OPEN, 0) for key in range(3000)])
+    client.ask_all(Op.CREATE, [create_body(f"/blobs/{key:03}", bytes(20_000), OPEN, 0) for key in range(20)])
+    for sort in "requests", "bytes":
+        rows = top(server, "--sort", sort)["subtrees"]
+        assert [tuple(row[key] for key in ("path", "znodes", "bytes", "memory")) for row in rows[:3]] == [
+            ("/jobs/*", 3000, 0, 600_000),
+            ("/blobs/*", 20, 400_000, 403_400),
+            ("/config", 1, 1000, 1167),
+        ]
+
+    def unexplained():
+        return fetch(server, "/health/ready").json()["memory_quota"]["used"] - sum(row["memory"] for row in rows)
+
+    wait_for("the rows add up to what the quota counts", lambda: abs(unexplained()) < 1000)
+
+
+@pytest.mark.parametrize("limit", [0xF_FFFF, 40_000])
+def test_a_value_is_named_before_and_when_it_outgrows_the_limit(start_admin, limit):
+    server, high = start_admin(KEYS | {"jute.maxbuffer": limit}), limit // 4 * 3
+
+    def expect(*znodes):
+        expected = [{"warning": "value_large", "path": path, "used": used, "max": limit} for path, used in znodes]
+        wait_for("the warning", lambda: fetch(server, "/health/ready").json()["nearly_full"] == expected)
+        assert ("value_large" in fetch(server, "/health/ready").json()["warning_names"]) == bool(znodes)
+
+    client = connect(server)
+    assert client.create("/below", bytes(high - 1)).err == client.create("/state", bytes(high)).err == OK
+    expect(("/state", high))
+    assert "the data of /state takes 7" in run("top", "--server", admin_address(server))
+    assert client.set("/below", bytes(high + 1)).err == client.set("/state", b"").err == OK
+    server.stop()
+    server.start()
+    expect(("/below", high + 1))
+    assert connect(server).delete("/below") == OK
+    expect()
+    large = set_data_body("/state", bytes(limit), -1)
+    in_multi = multi_body([(Op.CHECK, path_version("/", -1)), (Op.SET_DATA, large)])
+    for op, body, words in [
+        (Op.SET_DATA, large, 'op=setData path="/state"'),
+        (Op.MULTI, in_multi, 'op=multi path="/state"'),
+        (Op.AUTH, auth_body("/secret", bytes(limit)), "op=auth len="),
+    ]:
+        client = connect(server)
+        client.socket.send(client.encode(op, body)[:1000])
+        assert client.socket.receive(WAIT_SECONDS_MAX) == CLOSED
+        wait_for("the log line", lambda words=words: words in server.log())
 
 
 @pytest.mark.parametrize("code", [0, -signal.SIGINT], ids=["q", "signal"])

@@ -145,6 +145,20 @@ def test_an_ensemble_loses_and_regains_its_quorum(zoo):
         assert [connect(member).get("/a").data for member in (first, third, ensemble.members[3])] == [b"one"] * 3
 
 
+def test_a_session_is_ended(zoo):
+    for servers in zoo.Server(), zoo.Ensemble():
+        with servers:
+            member = getattr(servers, "members", [servers])[-1]
+            holder, witness = connect(member), connect(member)
+            assert holder.create("/lock", flags=1).err == OK
+            with pytest.raises(zoo.ServerError, match="super user"):
+                servers.end_session(holder.session, login="super:wrong")
+            servers.end_session(holder.session)
+            assert witness.sync() == OK and witness.exists("/lock") is None
+            with pytest.raises(zoo.ServerError, match="no such session"):
+                servers.end_session(holder.session)
+
+
 def test_errors_have_the_servers_message(zoo):
     with pytest.raises(zoo.ServerError, match="unknown keys: tikTime"):
         zoo.Ensemble(config={"tikTime": 100})

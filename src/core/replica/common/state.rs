@@ -14,7 +14,7 @@ use super::schedule::Schedule;
 use super::snapshot_trigger::estimated_len;
 use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
-use crate::ids::Zxid;
+use crate::ids::{SessionId, Zxid};
 use crate::metrics::Counter;
 use crate::pipeline::{Pipeline, Sink};
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
@@ -48,6 +48,8 @@ pub(crate) struct Common {
     schedule: Schedule,
     meter: Meter,
     cut_off: CutOff,
+    /// The connections that the shards are to close for an operator, until they confirm that.
+    evicting: Vec<(SessionId, ConnectionId)>,
     /// Whether the shards advertise Keeper's writes.
     offers_keeper_writes: bool,
     actions: VecDeque<Action>,
@@ -91,6 +93,7 @@ impl Common {
             schedule: Schedule::new(options, now.instant),
             meter: Meter::default(),
             cut_off: CutOff::default(),
+            evicting: Vec::new(),
             offers_keeper_writes: true,
             actions: VecDeque::new(),
         }
@@ -219,6 +222,26 @@ impl Common {
 
     pub(crate) fn is_cut_off(&self, connection: ConnectionId) -> bool {
         self.cut_off.contains(connection)
+    }
+
+    /// Closes the connection that this server has for a session which an operator ends, if there is one.
+    pub(crate) fn evict(&mut self, session: SessionId) {
+        let owner = self.pipeline.local_owner(session).or_else(|| self.pipeline.local_sessions().owner(session));
+        if let Some(connection) = owner.filter(|owner| owner.as_learner().is_none()).map(ConnectionId::of)
+            && !self.evicting.contains(&(session, connection))
+        {
+            self.evicting.push((session, connection));
+            self.disconnect(connection, CloseReason::Evicted);
+        }
+    }
+
+    pub(crate) fn note_evicted(&mut self, connection: ConnectionId) {
+        self.evicting.retain(|(_, own)| *own != connection);
+    }
+
+    /// Whether a shard has yet to confirm an [eviction](Self::evict).
+    pub(crate) fn is_evicting(&self, session: SessionId) -> bool {
+        self.evicting.iter().any(|(own, _)| *own == session)
     }
 
     /// Closes a connection at once, because its requests can no longer be accepted.

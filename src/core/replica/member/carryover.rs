@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::preference::Preference;
 use crate::ids::{Epoch, ServerId};
 use crate::replica::event::DialId;
 use crate::time::Instant;
@@ -30,6 +31,7 @@ pub(crate) struct Carryover {
     unfinished_diffs: BTreeSet<ServerId>,
     /// The members whose last vote had another member list.
     other_lists: BTreeSet<ServerId>,
+    preference: Preference,
     last_dial: u32,
 }
 
@@ -116,6 +118,10 @@ impl Carryover {
 
     pub(super) const fn grace_until(&self) -> Instant {
         self.grace_until
+    }
+
+    pub(super) const fn preference(&mut self) -> &mut Preference {
+        &mut self.preference
     }
 
     /// Allocates the id of the next connection to a leader.

@@ -12,11 +12,11 @@ use super::lease::Lease;
 use super::options::MemberOptions;
 use super::stats::Stats;
 use crate::election::Election;
-use crate::ids::{Epoch, Zxid};
+use crate::ids::{Epoch, ServerId, Zxid};
 use crate::replica::common::{Common, SavedWrite};
 use crate::replica::message::{ConnectionId, ServingState, ToShard};
 use crate::time::Instant;
-use crate::zab::{History, Proposals};
+use crate::zab::{History, Motive, Proposals};
 
 /// The outcome of a leader's or learner's work. After an error, the role must do nothing more.
 pub(crate) type Step = Result<(), StepDown>;
@@ -132,6 +132,16 @@ impl Context<'_> {
         if self.kept.take().is_some() {
             tracing::info!(target: "ensemble", why, "cannot keep the client connections, closing them");
             self.close_connections();
+        }
+    }
+
+    /// Notes that the leadership goes to `next`, which decides when it may go to a preferred leader.
+    pub(super) fn note_transfer(&mut self, next: ServerId, motive: Motive) {
+        let (now, settings) = (self.now(), self.options.zab());
+        match motive {
+            Motive::Preference => self.carryover.preference().note_attempt(now, settings),
+            Motive::Operator if next == self.options.my_id() => self.carryover.preference().note_chosen(now, settings),
+            Motive::Operator | Motive::Need => {}
         }
     }
 

@@ -33,6 +33,7 @@ mod lease;
 mod looking;
 mod options;
 mod outbox;
+mod preference;
 mod rebuild;
 mod reconfig_common;
 mod role;

@@ -30,6 +30,8 @@ pub struct EnsembleOptions {
     /// `finalizeWait`, in milliseconds. Once a quorum agrees with this server's vote, the server waits this long in
     /// case a better vote arrives.
     pub finalize_wait_ms: u64,
+    /// `zoo.preferredLeaders`: a leader that is not among these servers passes its leadership to one of them.
+    pub preferred_leaders: Vec<ServerId>,
     /// `readonlymode.enabled`: whether this server serves read-only clients while it has no leader.
     pub read_only_mode: bool,
     /// Whether `observerMasterPort` is set. If this server is an observer, it then joins through a follower.
@@ -63,6 +65,7 @@ impl EnsembleOptions {
             notification_min_ms: 200,
             notification_max_ms: 60_000,
             finalize_wait_ms: 200,
+            preferred_leaders: Vec::new(),
             read_only_mode: false,
             has_observer_masters: false,
             local_sessions: false,
@@ -106,6 +109,10 @@ impl MemberOptions {
 
     pub(super) const fn finalize_wait(&self) -> Duration {
         Duration::from_millis(self.options.finalize_wait_ms)
+    }
+
+    pub(super) fn preferred_leaders(&self) -> &[ServerId] {
+        &self.options.preferred_leaders
     }
 
     pub(super) const fn read_only_mode(&self) -> bool {

@@ -167,12 +167,21 @@ impl Member {
     }
 
     pub(crate) fn transfer(&mut self, common: &mut Common, transfer: Transfer) -> Result<(), TransferRefused> {
-        let (role, cx) = self.split(common);
+        let (role, mut cx) = self.split(common);
         match (role, transfer) {
-            (Role::Leading(leading), _) if leading.is_established() => leading.transfer(&cx, transfer),
+            (Role::Leading(leading), _) if leading.is_established() => leading.transfer(&mut cx, transfer),
             (Role::Following(following), Transfer::Claim) if following.is_serving() => following.claim_leadership(&cx),
             (Role::Following(following), _) if following.is_serving() => Err(TransferRefused::NotLeader),
             _ => Err(TransferRefused::NoLeader),
+        }
+    }
+
+    /// Ends a global session for an operator. Does nothing unless this member serves.
+    pub(crate) fn end_session(&mut self, common: &mut Common, session: SessionId) {
+        match self.split(common) {
+            (Role::Leading(leading), mut cx) => leading.end_session(&mut cx, session),
+            (Role::Following(following), cx) if following.is_serving() => following.end_session(cx.common, session),
+            _ => {}
         }
     }
 
@@ -338,6 +347,7 @@ impl Member {
     /// turn.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
         self.run_leader(common, Leading::watch_full_disks);
+        self.run_leader(common, Leading::advance_evictions);
         self.run_leader(common, Leading::process_close_queue);
         self.run_leader(common, Leading::advance_ending);
         if self.batch_due(common).is_some_and(|at| at <= common.now().instant) {

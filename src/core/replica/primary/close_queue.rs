@@ -17,6 +17,8 @@ pub(crate) enum CloseRequester {
     /// A learner that forwarded the request for one of its clients. The value is the request's cxid, which the
     /// transaction that closes the session must carry.
     Learner(i32),
+    /// An operator, who gets no response from here.
+    Operator,
 }
 
 /// The queue of sessions that are being closed. Closing a session can take several transactions. A session waits in
@@ -50,7 +52,7 @@ impl CloseQueue {
     pub(super) fn client(&self, session: SessionId) -> Option<ConnectionId> {
         self.requesters.get(&session)?.iter().find_map(|requester| match requester {
             CloseRequester::Client(connection, _) => Some(*connection),
-            CloseRequester::Learner(_) => None,
+            CloseRequester::Learner(_) | CloseRequester::Operator => None,
         })
     }
 
@@ -134,6 +136,10 @@ impl CloseQueue {
     pub(crate) fn set_holds(&mut self, holds: impl Iterator<Item = Hold>) {
         self.holds.clear();
         self.holds.extend(holds);
+    }
+
+    pub(crate) fn holds(&self) -> &[Hold] {
+        &self.holds
     }
 
     /// Sets the cutoff for `expire_next`, which will return the sessions that have timed out by `now`.

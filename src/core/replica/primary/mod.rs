@@ -11,7 +11,7 @@ mod session_close;
 pub(super) use close_queue::{CloseQueue, CloseRequester};
 pub(super) use maintenance::{change_key, maintain};
 pub(super) use requests::{can_handle_forwarded, can_handle_now, handle_connect, handle_write, must_refuse};
-pub(super) use session_close::{defer_close, process_close_queue};
+pub(super) use session_close::{begin_end, defer_close, finish_end, process_close_queue};
 
 use super::common::Common;
 use super::message::ConnectionId;

@@ -12,7 +12,7 @@
 //! request that would exceed the budget is queued. The budget is reset once the first transaction that used it is
 //! published.
 
-use super::close_queue::CloseRequester;
+use super::close_queue::{CloseQueue, CloseRequester};
 use super::{Primary, has_space_for_session, transact_unanswered};
 use crate::ids::SessionId;
 use crate::metrics::Counter;
@@ -31,6 +31,24 @@ pub(super) fn expire_sessions<P: Primary>(primary: &mut P, common: &mut Common) 
     }
     primary.close_queue().retry();
     process_close_queue(primary, common)
+}
+
+/// Begins to end a session for an operator: nobody can use or resume it any more, and this server closes its connection.
+/// Returns false if the session is unknown, or ends already.
+pub(crate) fn begin_end(common: &mut Common, session: SessionId) -> bool {
+    let is_live = common.pipeline().sessions().is_live(session);
+    if is_live {
+        let ephemerals = common.pipeline().view().ephemeral_count_of(session);
+        tracing::info!(target: "session", %session, ephemerals, "ending a session for an operator");
+        common.pipeline_mut().sessions_mut().set_closing(session);
+        common.evict(session);
+    }
+    is_live
+}
+
+/// Closes a session after [`begin_end`]. Call this once no member has its connection.
+pub(crate) fn finish_end(close_queue: &mut CloseQueue, session: SessionId) {
+    close_queue.push_request(session, CloseRequester::Operator);
 }
 
 /// Decides whether a request to close a session must wait in the queue, and queues it if so. Returns whether the
@@ -131,7 +149,7 @@ fn close_next_step(primary: &mut impl Primary, common: &mut Common, session: Ses
             // without one.
             Some(CloseRequester::Learner(cxid)) => Some(cxid),
             Some(CloseRequester::Client(_, xid)) => is_there.then_some(xid.0),
-            None => is_there.then_some(0),
+            Some(CloseRequester::Operator) | None => is_there.then_some(0),
         };
         if let Some(cxid) = cxid {
             transact_close(primary, common, client, |pipeline, sink| pipeline.close_session(now, session, cxid, sink));

@@ -23,6 +23,8 @@ pub(crate) struct Standalone {
     /// that a shard sent together share that buffer.
     stalled: VecDeque<(Arc<Vec<u8>>, ClientRequest)>,
     close_queue: CloseQueue,
+    /// The sessions that an operator ends, until their connections are closed.
+    ending: Vec<SessionId>,
 }
 
 impl Standalone {
@@ -90,6 +92,10 @@ impl Standalone {
         clients::touch(common, connection, session, at, || self.close_queue.is_waiting(session, connection));
     }
 
+    pub(crate) fn end_session(&mut self, common: &mut Common, session: SessionId) {
+        self.ending.extend(primary::begin_end(common, session).then_some(session));
+    }
+
     pub(crate) fn tick(&mut self, common: &mut Common) {
         clients::expire_local_sessions(common);
         let Ok(()) = primary::maintain(self, common);
@@ -98,6 +104,9 @@ impl Standalone {
     /// Ends an event loop turn. Hands the open batch to the log if no batch is in flight and no more writes are
     /// expected soon.
     pub(crate) fn end_turn(&mut self, common: &mut Common) {
+        for session in self.ending.extract_if(.., |session| !common.is_evicting(*session)) {
+            primary::finish_end(&mut self.close_queue, session);
+        }
         let Ok(()) = primary::process_close_queue(self, common);
         if common.queue().is_empty()
             && !self.commit_delay.should_delay(common.open().records(), common.now().instant)

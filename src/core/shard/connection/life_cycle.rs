@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::{Connection, Identities, Output, Phase, Sending, Wait};
 use crate::metrics::Counter;
 use crate::pipeline::auth;
-use crate::replica::message::{CloseReason, ConnectionId};
+use crate::replica::message::{CloseReason, ConnectionId, ShardItem};
 use crate::shard::schedule::Job;
 use crate::shard::{Shard, Socket};
 use crate::time::WallTime;
@@ -148,6 +148,9 @@ impl Shard {
             connection.stop(Phase::Closed, &mut self.clients);
             connection.socket.abort();
             self.closed.push(id.slot);
+        }
+        if reason == CloseReason::Evicted {
+            self.outgoing.items.push(ShardItem::Evicted(id));
         }
     }
 

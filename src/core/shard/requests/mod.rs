@@ -27,7 +27,9 @@ use crate::time::Instant;
 use crate::watch::Watcher;
 use crate::wire::header::RequestHeader;
 use crate::wire::jute::Reader;
+use crate::wire::multi::unfinished_path_bytes;
 use crate::wire::op::OpCode;
+use crate::wire::path::abridged;
 
 /// The shard checks the clock after at most this many short requests. That costs about a tenth as much as a request.
 const UNTIMED_MAX: u64 = 16;
@@ -152,7 +154,7 @@ impl Shard {
             let len = i32::from_be_bytes(*head);
             let fits = |len: &usize| *len <= self.options.frame_bytes_max || *len <= self.request_bytes_max(slot, body);
             let Some(len) = usize::try_from(len).ok().filter(fits) else {
-                self.reject_length(slot, len, self.request_bytes_max(slot, body));
+                self.reject_length(slot, len, body);
                 return None;
             };
             let Some(frame) = body.get(..len) else { return Some(Wait::Input) };
@@ -201,8 +203,9 @@ impl Shard {
         }
     }
 
+    /// `start` is as much of the request as has arrived.
     #[cold]
-    fn reject_length(&mut self, slot: u32, len: i32, max: usize) {
+    fn reject_length(&mut self, slot: u32, len: i32, start: &[u8]) {
         let Connection { peer, session, phase, .. } = &self.connections[slot];
         if matches!(phase, Phase::New) {
             log_foreign_protocol(*peer, len.to_be_bytes());
@@ -211,15 +214,21 @@ impl Shard {
         if len < 0 {
             return self.hang_up(slot, CloseReason::Malformed);
         }
+        let (max, mut reader) = (self.request_bytes_max(slot, start), Reader::new(start));
+        let op = RequestHeader::decode(&mut reader).ok().map(|header| header.op);
+        let path = op.map(|op| String::from_utf8_lossy(unfinished_path_bytes(op, reader.rest()))).unwrap_or_default();
+        let (op, path) = (op.map(tracing::field::display), abridged(&path));
+        let path = path.starts_with('/').then_some(&*path);
         if max > self.options.frame_bytes_max {
             tracing::warn!(
                 target: "client",
-                %peer, %session, len, max, "request exceeds the memory for buffers, closing connection; more memory allows more"
+                %peer, %session, op, path, len, max,
+                "request exceeds the memory for buffers, closing connection; more memory allows more"
             );
         } else {
             tracing::warn!(
                 target: "client",
-                %peer, %session, len, max,
+                %peer, %session, op, path, len, max,
                 "request exceeds jute.maxbuffer, closing connection; send less, or raise that limit on every member"
             );
         }

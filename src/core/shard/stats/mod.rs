@@ -17,8 +17,7 @@ use crate::latency::{Operations, Stages, Tally};
 use crate::metrics::{Counter, Metrics, ResponseBytes};
 use crate::time::Instant;
 use crate::wire::header::RequestHeader;
-use crate::wire::jute::Reader;
-use crate::wire::multi::MultiHeader;
+pub(super) use crate::wire::multi::first_path_bytes;
 use crate::wire::op::{Class, OpCode};
 
 /// A shard's metrics since startup or the last `srst`.
@@ -127,16 +126,4 @@ impl Shard {
     pub fn reset_connection_stats(&mut self) {
         self.connections.values_mut().for_each(|connection| connection.stats = ConnectionStats::default());
     }
-}
-
-/// The path of a request, or of the first operation of a `multi`. It may be invalid.
-#[inline]
-pub(super) fn first_path_bytes(op: OpCode, body: &[u8]) -> &[u8] {
-    let mut reader = Reader::new(body);
-    let is_multi = matches!(op, OpCode::MULTI | OpCode::MULTI_READ);
-    // A login begins with credentials.
-    if matches!(op, OpCode::AUTH | OpCode::SASL) || is_multi && MultiHeader::decode(&mut reader).is_err() {
-        return &[];
-    }
-    reader.buffer().ok().flatten().unwrap_or_default()
 }

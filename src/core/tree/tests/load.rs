@@ -231,3 +231,30 @@ fn nearly_full_znodes_are_listed_after_every_change_a_load_and_a_rewind() {
     check(tree.view());
     assert_eq!([tree.view(), loaded.view()].map(|view| view.nearly_full().count()), [2, 2]);
 }
+
+#[test]
+fn a_znode_is_listed_while_its_data_or_its_children_are_nearly_too_much() {
+    let (mut tree, large) = (Tree::new(OPTIONS), vec![0; OPTIONS.value_bytes_high()]);
+    let long = format!("/a/{}", "x".repeat(LIST_BYTES_HIGH));
+    let set = |data| (OpCode::SET_DATA, Txn::SetData { path: "/a".into(), data: Some(data), version: 1 });
+    let new = |path, data| (OpCode::CREATE2, create(path, data, CreateKind::Persistent, -1));
+    let delete = |path| (OpCode::DELETE, Txn::Delete { path: std::borrow::Cow::Borrowed(path) });
+    let steps = [
+        (new("/a", &large), 1),
+        (set(&large[1..]), 0),
+        (set(&large), 1),
+        (new(&long, b""), 1),
+        (delete(&long), 1),
+        (new(&long, b""), 1),
+        (set(b""), 1),
+        (delete(&long), 0),
+        (set(&large), 1),
+        (delete("/a"), 0),
+    ];
+    for ((op, txn), listed) in steps {
+        tree.apply(&header(op, tree.view().zxid().0 + 1), &txn, &mut Vec::new());
+        let version = tree.create_version();
+        let loaded = reload(&version, &Vec::from_iter(version.iter().map(|znode| &**znode.path()))).unwrap();
+        assert_eq!([tree.view(), loaded.view()].map(|view| view.nearly_full().count()), [listed; 2]);
+    }
+}

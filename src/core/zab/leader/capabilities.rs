@@ -55,7 +55,7 @@ impl Leader {
         }
     }
 
-    fn learner_has(&self, link: LinkId, wanted: Capabilities) -> bool {
+    pub(super) fn learner_has(&self, link: LinkId, wanted: Capabilities) -> bool {
         let reported = self.links.get(&link).and_then(|link| self.features.reported.get(&link.server));
         reported.is_some_and(|reported| reported.contains(wanted))
     }

@@ -27,6 +27,7 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::zab::Motive;
 
 /// The leader gives a transfer up if it has named no successor after this many ticks.
 const TRANSFER_TICKS: u32 = 2;
@@ -66,7 +67,7 @@ pub(super) struct Search {
 pub enum Parting {
     /// The leader has named this follower. `stays` says whether it follows that server.
     #[expect(missing_docs, reason = "the variant explains its fields")]
-    Transfer { next: ServerId, stays: bool },
+    Transfer { next: ServerId, stays: bool, motive: Motive },
     /// The quorum needs Apache's servers, which know no transfers. The others elect a leader.
     Election,
     /// A reconfiguration has named this server. It is the leader itself if only its address changes.
@@ -93,7 +94,7 @@ impl Leader {
         if self.phase != LeaderPhase::Established || self.ending.is_some() {
             return false;
         }
-        self.canvass();
+        self.canvass(goal);
         if self.prospect(goal, false) == Prospect::Nobody {
             return false;
         }
@@ -204,12 +205,17 @@ impl Leader {
         }
         if matches!(self.ending, Some(Ending::Canvassing(_))) {
             search.patient_until = self.now + self.patience();
+            if search.goal.motive == Motive::Preference {
+                // Writes wait from now on, and a preference is not worth a long wait.
+                search.deadline = search.deadline.min(self.now + self.options.settings.half_tick());
+            }
             self.ending = Some(Ending::Draining(search));
         }
         match (prospect, unfinished) {
             (Prospect::Successor(next), Outstanding::Nothing) => {
-                self.name_successor(next);
-                self.leave(Parting::Transfer { next, stays: search.goal.stays });
+                let Goal { stays, motive, .. } = search.goal;
+                self.name_successor(next, motive);
+                self.leave(Parting::Transfer { next, stays, motive });
             }
             (Prospect::Election, Outstanding::Nothing) => {
                 self.leave(Parting::Election);

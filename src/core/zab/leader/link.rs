@@ -111,6 +111,8 @@ pub(super) struct Link {
     /// The learner has durably logged every proposal that was sent on this link, up to this zxid.
     pub(super) acked: Zxid,
     pub(super) lag: Lag,
+    /// Since when the learner has followed without lag.
+    pub(super) steady_since: Option<Instant>,
     /// Unanswered pings, oldest first. Each entry holds the ping's number, the leader's `proposed_bytes` at
     /// the time of the ping, and that time.
     pub(super) pings: VecDeque<(u64, u64, Instant)>,
@@ -161,6 +163,7 @@ impl Link {
             alive_until_tick,
             acked: Zxid::ZERO,
             lag: Lag { oldest: None, newest: None },
+            steady_since: None,
             pings: VecDeque::new(),
             reported: Instant(0),
             granted: None,

@@ -16,11 +16,13 @@ mod capabilities;
 mod catch_up;
 mod discovery;
 mod ending;
+mod evictions;
 mod full_disks;
 mod invariants;
 mod keys;
 mod lease;
 mod link;
+mod preference;
 mod reconfig;
 pub(super) mod sync;
 mod throttle;
@@ -212,6 +214,15 @@ pub enum LeaderAction {
     Claimed {
         /// The follower.
         by: ServerId,
+    },
+    /// An operator has asked a learner to end this session.
+    EndSession(SessionId),
+    /// The answer to [`Leader::evict`].
+    Evicted {
+        /// The learner's connection.
+        link: LinkId,
+        /// The session that has no connection there any more.
+        session: SessionId,
     },
     /// The term is over: close all links and start an election. This is the last action.
     StepDown {
@@ -474,6 +485,8 @@ impl Leader {
             PacketType::CANVASS => link.note_candidacy(now, packet.zxid.0),
             PacketType::DISKROOM => link.disk_room = packet.zxid.0.cast_unsigned(),
             PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
+            PacketType::ENDSESSION => self.act(LeaderAction::EndSession(SessionId(packet.zxid.0))),
+            PacketType::EVICT => self.act(LeaderAction::Evicted { link: id, session: SessionId(packet.zxid.0) }),
             // Ignore other packet types. Apache's leader also keeps the link open, and only logs a warning.
             _ => {}
         }
@@ -593,6 +606,7 @@ impl Leader {
     fn half_tick_passed(&mut self) {
         // A reconfiguration may have changed the voters.
         self.update_keeper_writes();
+        self.note_steady_followers();
         self.half = !self.half;
         if !self.half {
             self.tick += 1;

@@ -8,21 +8,24 @@ use super::link::{Candidacy, Handshake, Link};
 use super::{Leader, LeaderAction};
 use crate::ids::{ServerId, Zxid};
 use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::zab::Motive;
 
 /// What a transfer has to achieve.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Goal {
-    /// The follower that has asked for the leadership. No other will do.
+    /// The follower that has asked for the leadership, or is preferred. No other will do.
     pub wanted: Option<ServerId>,
     /// Whether this server follows its successor, and so counts for that server's quorum.
     pub stays: bool,
+    /// Why the leader wants that.
+    pub motive: Motive,
 }
 
 impl Goal {
     /// Any follower leads, and this server follows it.
-    pub const YIELD: Self = Self { wanted: None, stays: true };
+    pub const YIELD: Self = Self { wanted: None, stays: true, motive: Motive::Need };
     /// Any follower leads, and the others go on without this server.
-    pub const LEAVE: Self = Self { wanted: None, stays: false };
+    pub const LEAVE: Self = Self { wanted: None, stays: false, motive: Motive::Need };
 }
 
 /// Who would lead if this leader stepped down now.
@@ -48,18 +51,20 @@ impl Link {
 
 impl Leader {
     /// Asks the followers whether they could lead. An answer also shows that the follower is alive.
-    pub(super) fn canvass(&mut self) {
+    pub(super) fn canvass(&mut self, goal: Goal) {
+        let preferred = goal.wanted.filter(|_| goal.motive == Motive::Preference);
         for (id, link) in self.links.iter_mut().filter(|(_, link)| link.hears_of_transfers() && !link.observer) {
             link.candidacy = Candidacy::Asked;
-            let packet = QuorumPacket::new(PacketType::CANVASS, Zxid::ZERO);
+            let data = preferred.map(|id| id.0.to_be_bytes().to_vec().into());
+            let packet = QuorumPacket { data, ..QuorumPacket::new(PacketType::CANVASS, Zxid::ZERO) };
             self.actions.push_back(LeaderAction::Send { link: *id, packet });
         }
     }
 
     /// Evaluates the answers to [`Self::canvass`]. The best successor has answered first, so it is near and not busy.
     /// Unless `is_patient`, the leader does not wait for that follower's acknowledgments.
-    pub(super) fn prospect(&self, Goal { wanted, stays }: Goal, is_patient: bool) -> Prospect {
-        use Candidacy::{Asked, Unsupported, Willing};
+    pub(super) fn prospect(&self, Goal { wanted, stays, motive }: Goal, is_patient: bool) -> Prospect {
+        use Candidacy::{Asked, Unsupported, Unwilling, Willing};
         if self.reconfiguration.is_some() || !self.is_configuration_saved() {
             return Prospect::Undecided;
         }
@@ -77,7 +82,11 @@ impl Leader {
             let rank = |link: &&Link| (is_patient || link.lag.is_zero(), Reverse(link.canvassed), link.server);
             candidates.max_by_key(rank).filter(|_| is_quorum(answers, stays))
         };
+        // Nothing forces such a transfer, so every follower must agree.
+        let needs_all = motive == Motive::Preference;
         match best(&[Willing]) {
+            _ if needs_all && voters(&[Unwilling, Unsupported]).next().is_some() => Prospect::Nobody,
+            _ if needs_all && voters(&[Asked]).next().is_some() => Prospect::Undecided,
             Some(link) if link.lag.is_zero() => Prospect::Successor(link.server),
             Some(_) => Prospect::Lagging,
             None if best(&[Willing, Asked]).is_some() => Prospect::Undecided,
@@ -89,9 +98,9 @@ impl Leader {
     }
 
     /// Tells the learners to join `successor`. They disconnect when they read this.
-    pub(super) fn name_successor(&mut self, successor: ServerId) {
+    pub(super) fn name_successor(&mut self, successor: ServerId, motive: Motive) {
         for (id, _) in self.links.iter().filter(|(_, link)| link.hears_of_transfers()) {
-            let packet = QuorumPacket::new(PacketType::SUCCESSOR, Zxid(successor.0));
+            let packet = QuorumPacket::with_data(PacketType::SUCCESSOR, Zxid(successor.0), motive.encode());
             self.actions.push_back(LeaderAction::Send { link: *id, packet });
         }
     }

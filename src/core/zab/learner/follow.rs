@@ -13,7 +13,7 @@ use crate::wire::quorum::{
     ForwardedRequest, PacketReader, PacketType, QuorumPacket, decode_moved, decode_revalidated, revalidate_to_bytes,
     revalidate_with_password, touches_to_bytes,
 };
-use crate::zab::{Run, follows};
+use crate::zab::{Motive, Run, follows};
 
 /// The maximum number of the leader's pings that may wait for an answer. A ping waits until the caller reports the
 /// active sessions with [`Learner::touches`]. At the limit, each new ping pushes out the oldest one.
@@ -96,11 +96,17 @@ impl Learner {
             }
             PacketType::REVALIDATE => self.handle_revalidated(data.as_deref().unwrap_or_default()),
             PacketType::CANVASS if self.supports_transfer() => {
-                self.act(LearnerAction::Canvassed);
+                let preferred = data.and_then(|data| Some(ServerId(i64::from_be_bytes(*data.first_chunk()?))));
+                self.act(LearnerAction::Canvassed { preferred });
                 Ok(())
             }
             PacketType::SUCCESSOR if self.supports_transfer() => {
-                self.act(LearnerAction::Successor(ServerId(zxid.0)));
+                let motive = Motive::decode(data.as_deref().unwrap_or_default());
+                self.act(LearnerAction::Successor(ServerId(zxid.0), motive));
+                Ok(())
+            }
+            PacketType::EVICT if self.supports_end_session() => {
+                self.act(LearnerAction::Evict(SessionId(zxid.0)));
                 Ok(())
             }
             PacketType::SNAP
@@ -259,6 +265,25 @@ impl Learner {
     pub fn claim_leadership(&mut self) {
         if self.can_send() {
             self.send(QuorumPacket::new(PacketType::CLAIM, Zxid::ZERO));
+        }
+    }
+
+    /// Whether the leader knows [`Learner::end_session`].
+    pub const fn supports_end_session(&self) -> bool {
+        self.leader_has(Capabilities::END_SESSION)
+    }
+
+    /// Passes an operator's request to end a session on to the leader.
+    pub fn end_session(&mut self, session: SessionId) {
+        if self.can_send() {
+            self.send(QuorumPacket::new(PacketType::ENDSESSION, Zxid(session.0)));
+        }
+    }
+
+    /// Answers [`LearnerAction::Evict`].
+    pub fn confirm_eviction(&mut self, session: SessionId) {
+        if self.can_send() {
+            self.send(QuorumPacket::new(PacketType::EVICT, Zxid(session.0)));
         }
     }
 

@@ -124,9 +124,14 @@ pub enum LearnerAction {
     /// The answer to [`Learner::report_handover_saved`]: a quorum has saved the new configuration.
     HandoverConfirmed,
     /// The leader asks whether this server could lead. Answer with [`Learner::answer_canvass`].
-    Canvassed,
+    Canvassed {
+        /// The preferred leader that is to take over, if that is the reason.
+        preferred: Option<ServerId>,
+    },
     /// The leader's term is over. Close the link, and accept this server as leader without an election.
-    Successor(ServerId),
+    Successor(ServerId, super::Motive),
+    /// An operator ends this session. Close its connection, and then call [`Learner::confirm_eviction`].
+    Evict(SessionId),
     /// The leader's answer to a request to revalidate a session.
     Revalidated {
         /// The session id.

@@ -856,6 +856,7 @@ impl Cluster {
             LeaderAction::TransferFailed => panic!("unexpected transfer"),
             LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
             LeaderAction::Claimed { .. } => panic!("this cluster has no transfers"),
+            LeaderAction::EndSession(_) | LeaderAction::Evicted { .. } => panic!("this cluster has no operator"),
             LeaderAction::StepDown { .. } => self.end_term(id),
         }
     }
@@ -925,7 +926,8 @@ impl Cluster {
             LearnerAction::SyncDone => self.check_sync(id),
             LearnerAction::Revalidated { .. } | LearnerAction::SessionMoved { .. } => {}
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),
-            LearnerAction::Canvassed | LearnerAction::Successor(_) => panic!("this cluster has no transfers"),
+            LearnerAction::Canvassed { .. } | LearnerAction::Successor(..) => panic!("this cluster has no transfers"),
+            LearnerAction::Evict(_) => panic!("this cluster has no operator"),
             LearnerAction::Abandon { want_snapshot, .. } => {
                 node.want_snapshot = want_snapshot;
                 self.end_term(id);

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import base64
+import hashlib
 import json
+import secrets
 from collections.abc import Mapping
 
 HOST = "127.0.0.1"
@@ -16,7 +19,6 @@ DEFAULTS: dict[str, object] = {
     # All clients have the same address.
     "maxClientCnxns": 0,
     "4lw.commands.whitelist": "*",
-    "admin.enableServer": False,
     "admin.serverAddress": HOST,
     # Many servers share the machine.
     "preAllocSize": 1024,
@@ -25,6 +27,9 @@ DEFAULTS: dict[str, object] = {
     # Unlike io_uring, it works in every container, and needs no locked memory.
     "zoo.io": "epoll",
 }
+
+#: The login of the super user, unless the configuration has its own. Other users of the machine can reach the ports.
+SUPER_LOGIN = f"super:{secrets.token_hex(16)}"
 
 # Keys that open another port, and the key of its address. The server objects to such an address without the port.
 ADDRESSES = {"secureClientPort": "secureClientPortAddress", "metricsProvider.className": "metricsProvider.httpHost"}
@@ -52,7 +57,16 @@ def with_defaults(config: Mapping[str, object] | None) -> dict[str, object]:
         if key in RESERVED or (kind in ("server", "group", "weight") and number.isdigit()):
             raise ValueError(f"config cannot set {key}, because zoo_server chooses the ports, folders and roles; remove it")
     addresses = {address: HOST for key, address in ADDRESSES.items() if key in given}
-    return {**DEFAULTS, **addresses, **given}
+    return {**DEFAULTS, **addresses, **_for_end_session(given), **given}
+
+
+def _for_end_session(given: Mapping[str, object]) -> dict[str, object]:
+    """An admin port and a super user, unless the configuration deals with them."""
+    keys: dict[str, object] = {} if "admin.enableServer" in given else {"admin.enableServer": True, "admin.serverPort": 0}
+    if not any(key.startswith("DigestAuthenticationProvider.") for key in given):
+        digest = base64.b64encode(hashlib.sha1(SUPER_LOGIN.encode()).digest()).decode()
+        keys["DigestAuthenticationProvider.superDigest"] = f"super:{digest}"
+    return keys
 
 
 def render(config: Mapping[str, object]) -> str:

@@ -61,6 +61,13 @@ class Ensemble(Temporary):
         leader = self.leader()
         return [member for member in self.members if member._is_awake() and not member.is_observer and member is not leader]
 
+    def end_session(self, session_id: int, *, login: str | None = None) -> None:
+        """Waits like `leader`, and ends a session of any member. See `Member.end_session`."""
+        leader = self.leader()
+        # The first byte names the member that has created the session. No other knows a local session.
+        creators = [member for member in self.members if member.id == session_id >> 56 & 0xFF and member._is_awake()]
+        (creators[0] if creators else leader).end_session(session_id, login=login)
+
 
 def _role(member: Member) -> str:
     return "observer" if member.is_observer else "participant"

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+import http.client
+import json
 import re
 import signal
 import socket
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from ._config import HOST, render
+from ._config import HOST, SUPER_LOGIN, render
 from ._process import Process, ServerError, check_config, wait_until
 from ._workspace import Workspace
 
@@ -96,6 +99,22 @@ class Member:
         """Returns the response to a four-letter command, such as "mntr". Raises OSError if there is none."""
         self._check()
         return self._ask(word, self._timeout)
+
+    def end_session(self, session_id: int, *, login: str | None = None) -> None:
+        """Ends a session as if it had expired. Its client is disconnected, and then its ephemeral znodes are deleted.
+
+        If the configuration has its own super user, pass "USER:PASSWORD" as `login`. Raises `ServerError` if that fails.
+        """
+        self._running()
+        address = json.loads(self.command("admp")).get("address")
+        if not address:
+            raise ServerError(f"{self} cannot end a session without its admin port; remove admin.enableServer from config")
+        body, headers = json.dumps({"session": str(session_id)}), {"Authorization": f"digest {login or SUPER_LOGIN}"}
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=self._timeout)) as connection:
+            connection.request("POST", "/commands/end_session", body, headers)
+            error = json.load(connection.getresponse())["error"]
+        if error:
+            raise ServerError(f"{self} cannot end the session {session_id % 2**64:#x}: {error}")
 
     def log(self) -> str:
         """Returns the output of all runs of this server. It also works after `close`."""

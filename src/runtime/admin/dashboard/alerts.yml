@@ -212,6 +212,17 @@ groups:
             A client that gets a longer list than its jute.maxbuffer loses its connection. Delete children, or raise that
             limit and zoo.clientMaxBuffer. `zoo-server top` gives the whole path.
 
+      - alert: ZooValueLarge
+        expr: max by (job, namespace, path) (zoo_nearly_full_ratio{warning="value_large"})
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The data of {{ $labels.path }} in {{ $labels.job }} takes {{ $value | humanizePercentage }} of jute.maxbuffer."
+          description: >-
+            A client that writes more loses its connection. Store less in the znode, or raise that limit on all members and
+            Java clients. `zoo-server top` gives the whole path.
+
       - alert: ZooBackupLate
         # All members have the same store.
         expr: max by (job, namespace) (zoo:server:warning{warning="backup_late"}) == 1

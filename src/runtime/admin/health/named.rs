@@ -35,12 +35,12 @@ impl fmt::Display for LimitStatus {
 /// A znode that approaches a limit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NearlyFull {
-    /// [`Warning::SequenceHigh`] or [`Warning::ListLong`].
+    /// [`Warning::SequenceHigh`], [`Warning::ListLong`] or [`Warning::ValueLarge`].
     pub warning: Warning,
     /// As much of the path as the reader may know.
     #[serde(default, deserialize_with = "wire::optional_text")]
     pub path: Option<String>,
-    /// The sequence numbers that are used, or the bytes of the list of children.
+    /// The sequence numbers that are used, or the bytes of the list of children or of the data.
     pub used: u64,
     /// The limit, in the same unit.
     pub max: u64,
@@ -58,7 +58,13 @@ impl fmt::Display for NearlyFull {
         let (path, percent) = (self.path.as_deref().unwrap_or("a znode"), (self.ratio() * 100.0).floor());
         match self.warning {
             Warning::SequenceHigh => write!(f, "{path} has used {percent} % of its sequence numbers"),
-            _ => write!(f, "the children of {path} take {percent} % of the {} bytes that clients accept", self.max),
+            Warning::ListLong => {
+                write!(f, "the children of {path} take {percent} % of the {} bytes that clients accept", self.max)
+            }
+            Warning::ValueLarge => {
+                write!(f, "the data of {path} takes {percent} % of the {} bytes of jute.maxbuffer", self.max)
+            }
+            _ => write!(f, "{path} has used {percent} % of a limit"),
         }
     }
 }

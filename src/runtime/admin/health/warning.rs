@@ -13,6 +13,9 @@ pub const LAG_MAX: u64 = 50_000;
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 
+const STORE_LESS: &str =
+    "`zoo-server top` names the znode. Store less in it, or raise jute.maxbuffer on all members and Java clients.";
+
 /// A problem that makes a server [degraded](super::Level::Degraded).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -39,6 +42,8 @@ pub enum Warning {
     SequenceHigh,
     /// A znode's list of children takes three quarters of what clients accept.
     ListLong,
+    /// A znode's data takes three quarters of what the server or the clients accept.
+    ValueLarge,
     /// Peers would reject the server's certificate or its SASL login on a new connection.
     CredentialsRejected,
     /// The server keeps its old certificates, because the new files are worse.
@@ -56,7 +61,7 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings that a server can report about itself.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::DiskFull,
         Self::DiskLow,
         Self::DiskSlow,
@@ -68,6 +73,7 @@ impl Warning {
         Self::ScrubLate,
         Self::SequenceHigh,
         Self::ListLong,
+        Self::ValueLarge,
         Self::CredentialsRejected,
         Self::ReloadRefused,
         Self::CertificateExpiring,
@@ -166,6 +172,7 @@ impl Warning {
                 "`zoo-server top` names the znode. Delete children, or raise jute.maxbuffer on the clients and set \
                  zoo.clientMaxBuffer to that value.",
             ),
+            Self::ValueLarge => ("value_large", "a znode's data is getting too large for jute.maxbuffer", STORE_LESS),
             Self::CredentialsRejected => (
                 "credentials_rejected",
                 "peers would reject this server's credentials on a new connection",

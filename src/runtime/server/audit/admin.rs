@@ -1,5 +1,4 @@
-//! Audit records for the admin commands `snapshot` and `restore`, which read or replace the tree regardless of its
-//! ACLs.
+//! Audit records for the admin commands that need an administrator.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -18,6 +17,7 @@ pub struct AdminRecorder {
     /// The queue of audit records, or `None` if the audit log is disabled.
     queue: Option<Arc<Queue>>,
     command: &'static str,
+    ended: Option<SessionId>,
     client: Arc<Client>,
 }
 
@@ -29,7 +29,13 @@ impl AdminRecorder {
         let names = names.map(|name| &name[..name.floor_char_boundary(REPEATED_BYTES_MAX)]);
         let users = names.chain([&*ip.id]).collect::<Vec<_>>().join(",");
         let client = Client { session: SessionId::NONE, address: Some(address.to_canonical()), users };
-        Self { queue, command, client: Arc::new(client) }
+        Self { queue, command, ended: None, client: Arc::new(client) }
+    }
+
+    /// Makes the records name the session that the command ends.
+    #[must_use]
+    pub fn ending(self, session: SessionId) -> Self {
+        Self { ended: Some(session), ..self }
     }
 
     /// Writes an audit record for the start of the command. `restore` needs this record, because a restore can take
@@ -45,7 +51,7 @@ impl AdminRecorder {
 
     fn record(&self, outcome: Outcome) {
         let Some(queue) = &self.queue else { return };
-        let (actor, operation) = (Actor::Client(self.client.clone()), Operation::Admin(self.command));
+        let (actor, operation) = (Actor::Client(self.client.clone()), Operation::Admin(self.command, self.ended));
         queue.offer(std::iter::once(Record { time: clock::wall(), actor, operation, outcome, zxid: None }));
     }
 }

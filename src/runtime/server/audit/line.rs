@@ -51,6 +51,7 @@ impl Format {
         let is_reconfigured = matches!((operation, outcome), (Operation::Reconfig, Outcome::Success));
         let mode = if let Operation::Create { mode, .. } = operation { *mode } else { None };
         let count = if let Operation::Dropped(count) = operation { Some(count.to_string()) } else { None };
+        let ended = if let Operation::Admin(_, ended) = operation { ended.map(|id| id.to_string()) } else { None };
         let (session, acl) = (session.map(|session| session.to_string()), operation.acl().map(acl_text));
         let address = address.map(|address| auth::ip_identity(address).id);
         let zxid = zxid.filter(|_| self == Self::Json).map(|zxid| zxid.to_string());
@@ -62,6 +63,7 @@ impl Format {
             ("znode", if is_reconfigured { Some(CONFIG_PATH) } else { operation.path() }),
             ("znode_type", mode.map(CreateMode::name)),
             ("acl", acl.as_deref()),
+            ("ended_session", ended.as_deref()),
             ("count", count.as_deref()),
             ("result", Some(outcome.name())),
             ("zxid", zxid.as_deref()),

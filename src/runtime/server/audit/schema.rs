@@ -61,8 +61,8 @@ pub(super) enum Operation {
     Multi,
     Reconfig,
     EphemeralDeletion(Box<str>),
-    /// The admin command with this name.
-    Admin(&'static str),
+    /// The admin command with this name, and the session that it ends.
+    Admin(&'static str, Option<SessionId>),
     ServerStart,
     ServerStop,
     /// The number of audit records that were dropped before this line.
@@ -81,7 +81,7 @@ impl Operation {
             Self::Multi => "multiOperation",
             Self::Reconfig => "reconfig",
             Self::EphemeralDeletion(_) => "ephemeralZNodeDeletionOnSessionCloseOrExpire",
-            Self::Admin(name) => name,
+            Self::Admin(name, _) => name,
             Self::ServerStart => "serverStart",
             Self::ServerStop => "serverStop",
             Self::Dropped(_) => "auditRecordsDropped",

@@ -44,6 +44,7 @@ pub struct Builder<T> {
     port: u16,
     tick_time: Duration,
     segment_len: u64,
+    container_check: Duration,
     timeout: Duration,
     product: PhantomData<T>,
 }
@@ -81,6 +82,7 @@ impl<T> Builder<T> {
             tick_time: Duration::from_secs(2),
             // 0 selects the shortest segment length that fits the server's records.
             segment_len: 0,
+            container_check: Duration::from_mins(1),
             timeout: Duration::from_secs(30),
             product: PhantomData,
         }
@@ -114,6 +116,13 @@ impl<T> Builder<T> {
         self
     }
 
+    /// Sets how often the server deletes empty containers and expired TTL znodes (`znode.container.checkIntervalMs`). The
+    /// default is a minute. Intervals outside 1 ms to a day are clamped.
+    pub fn container_check_interval(mut self, interval: Duration) -> Self {
+        self.container_check = interval.clamp(Duration::from_millis(1), Duration::from_hours(24));
+        self
+    }
+
     /// Sets how long a call waits for a leader before it fails with [`ErrorKind::NoLeader`]. The default is 30 s.
     pub fn leader_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
@@ -139,7 +148,8 @@ impl<T> Builder<T> {
         };
         let mut ports = Ports::default();
         let nodes = nodes(&directory, &mut ports).map_err(failed)?;
-        let settings = Settings { tick_ms, segment_len: self.segment_len, timeout: self.timeout };
+        let container_check_ms = self.container_check.as_millis() as u64;
+        let settings = Settings { tick_ms, segment_len: self.segment_len, container_check_ms, timeout: self.timeout };
         Ok(Group { directory, settings, nodes, _ports: ports.0, _temporary: temporary })
     }
 }

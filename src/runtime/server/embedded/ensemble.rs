@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use zoo_core::ids::SessionId;
+
 use super::error::Error;
 use super::group::{Group, RECONNECT_PAUSE};
 use super::server::ZookeeperServer;
@@ -99,6 +101,14 @@ impl Ensemble {
         let builder = Client::builder(&self.connect_string()).connect_timeout(settings.timeout);
         let connected = builder.retry_pause(RECONNECT_PAUSE).connect();
         connected.map_err(|error| Error::new("connect to the ensemble in", directory.display(), error))
+    }
+
+    /// Ends a session of any member, as [`ZookeeperServer::end_session`] does.
+    ///
+    /// # Errors
+    /// The errors of that method.
+    pub fn end_session(&self, session: SessionId) -> Result<(), Error> {
+        self.member(self.leader(self.group().settings.timeout)?).end_session(session)
     }
 
     /// Waits up to `timeout` for a leader, and returns its index.

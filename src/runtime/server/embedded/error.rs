@@ -54,7 +54,7 @@ impl Error {
     }
 
     /// The path of the znode that the failed operation accessed. If the operation affected a whole server or storage,
-    /// this is the data directory instead.
+    /// this is the data directory instead. For a session, it is the id.
     pub fn path(&self) -> &str {
         &self.path
     }
@@ -83,6 +83,9 @@ pub enum ErrorKind {
     /// meanwhile.
     #[error("the new version must be the current version plus one")]
     BadVersion,
+    /// The session has ended, or never existed.
+    #[error("the session does not exist")]
+    NoSession,
     /// A path, a version, a setting or the size of the data is invalid. The text says which.
     #[error("{0}")]
     InvalidArgument(String),

@@ -9,10 +9,12 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use std::{fmt, thread};
+use std::{fmt, io, thread};
 
-use zoo_core::ids::ServerId;
+use zoo_core::ids::{ServerId, SessionId};
+use zoo_core::pipeline::read::KeeperOffer;
 use zoo_core::quorum::Membership;
+use zoo_core::replica::NotEnded;
 
 use super::RECORD_LEN_MAX;
 use super::error::{Error, ErrorKind, StartError};
@@ -38,6 +40,7 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) struct Settings {
     pub(super) tick_ms: u16,
     pub(super) segment_len: u64,
+    pub(super) container_check_ms: u64,
     /// How long a call waits for a leader.
     pub(super) timeout: Duration,
 }
@@ -192,6 +195,11 @@ impl Node {
         options.pipeline.session_timeout_max_ms = 20 * i32::from(tick_ms);
         options.storage.record_len_max = RECORD_LEN_MAX;
         options.storage.segment_len = settings.segment_len;
+        options.replica.container_check_interval_ms = settings.container_check_ms;
+        // The owner of a TTL znode looks like a session of server 255.
+        options.pipeline.extended_types = self.member.as_ref().is_none_or(|(_, all)| all.members.len() < 255);
+        options.tree.owners = options.pipeline.owners();
+        options.shard.core.keeper = KeeperOffer::new(&options.pipeline, options.shard.core.frame_bytes_max as u32);
         if let Some((id, membership)) = &self.member {
             let mut ensemble = EnsembleOptions::new(*id, membership.clone());
             ensemble.replica.zab.tick_ms = tick_ms.into();
@@ -252,6 +260,17 @@ impl Node {
                 Err(_) if self.member.is_some() => return Err(ErrorKind::NoLeader(timeout)),
                 Err(error) => return Err(error.into()),
             }
+        }
+    }
+
+    pub(super) fn end_session(&self, session: SessionId, timeout: Duration) -> Result<(), ErrorKind> {
+        let inspector = self.running().as_ref().ok_or(ErrorKind::NotRunning)?.server.inspector();
+        match futures_lite::future::block_on(inspector.end_session(session, timeout)) {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(NotEnded::Unknown)) => Err(ErrorKind::NoSession),
+            Ok(Err(NotEnded::NoLeader)) => Err(ErrorKind::NoLeader(timeout)),
+            Ok(Err(unconfirmed)) => Err(io::Error::new(io::ErrorKind::TimedOut, unconfirmed).into()),
+            Err(_) => self.check_not_failed().and(Err(ErrorKind::NotRunning)),
         }
     }
 

@@ -6,6 +6,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use zoo_core::ids::SessionId;
 use zoo_core::shard::FRAME_BYTES_MAX;
 use zoo_core::wire::stat::Stat;
 
@@ -208,6 +209,32 @@ impl ZookeeperServer {
     /// [`ErrorKind::NotRunning`] or [`ErrorKind::NoLeader`].
     pub fn client(&self) -> Result<Client, Error> {
         self.node().connect(self.group.settings.timeout).map_err(|kind| self.error("connect to the server in", kind))
+    }
+
+    /// Ends a session as if it had expired, so that you can test how its application copes. The session may be on any
+    /// member. Its client is disconnected first, and then its ephemeral znodes are deleted.
+    ///
+    /// ```
+    /// # use zoo_runtime as zoo_server;
+    /// use zoo_server::ZookeeperServer;
+    /// use zoo_server::client::{AclList, CreateMode};
+    ///
+    /// let server = ZookeeperServer::builder().temporary().start()?;
+    /// let client = server.client()?;
+    /// client.create_with("/lock", "", CreateMode::Ephemeral, &AclList::OPEN)?;
+    /// server.end_session(client.session_id())?;
+    /// assert!(server.get("/lock").is_err());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    ///
+    /// # Errors
+    /// [`ErrorKind::NoSession`], [`ErrorKind::NotRunning`] or [`ErrorKind::NoLeader`]. [`ErrorKind::Io`] if the end was not
+    /// confirmed in time.
+    pub fn end_session(&self, session: SessionId) -> Result<(), Error> {
+        // The empty read makes a follower catch up, so that it knows every session.
+        let synced = if self.node().member.is_some() { self.read("/", |_| Ok(())) } else { Ok(()) };
+        let ended = synced.and_then(|()| self.node().end_session(session, self.group.settings.timeout));
+        ended.map_err(|kind| Error::new("end the session", session, kind))
     }
 
     /// The server's metrics (`mntr`) by name: counts, sizes and latencies. The map is empty while there is no leader.

@@ -5,11 +5,14 @@
 use std::time::Duration;
 
 use tokio::sync::oneshot;
+use zoo_core::ids::SessionId;
+use zoo_core::replica::{NotEnded, SessionEnd};
 use zoo_core::shard::{ClientName, Limits, Shard, Traffic};
 
 use super::console::send;
 use super::{Inspector, Unavailable};
-use crate::os::process;
+use crate::os::{clock, process};
+use crate::server::messages::ToReplicaInbox;
 use crate::server::shard::ToShardInbox;
 
 impl Inspector {
@@ -40,6 +43,21 @@ impl Inspector {
     /// If a shard cannot be asked. Other shards may have closed connections by then.
     pub async fn shed_connections(&self, percent: u8) -> Result<u64, Unavailable> {
         Ok(self.on_shards(move |shard| shard.close_some(percent, process::random())).await?.into_iter().sum())
+    }
+
+    /// Ends a session of any member, and waits up to `timeout` until that is committed. Returns the number of its ephemeral
+    /// znodes.
+    ///
+    /// # Errors
+    /// If the server stops.
+    pub async fn end_session(
+        &self,
+        session: SessionId,
+        timeout: Duration,
+    ) -> Result<Result<usize, NotEnded>, Unavailable> {
+        let (end, (reply, answer)) = (SessionEnd::new(session, clock::now() + timeout), oneshot::channel());
+        self.replica.send(ToReplicaInbox::EndSession(end, reply)).await.map_err(|_| Unavailable::Stopping)?;
+        answer.await.map_err(|_| Unavailable::Stopping)
     }
 
     async fn on_shards<T: Send + 'static>(

@@ -16,7 +16,7 @@ use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{Event, MemoryReport, Now, Replica};
+use zoo_core::replica::{Event, MemoryReport, Now, Replica, SessionEnd};
 use zoo_core::storage::engine::{Command, Report};
 use zoo_core::time::Instant;
 
@@ -24,7 +24,7 @@ use self::queries::Queries;
 use super::acceptor::ClientAddresses;
 use super::archiver::Exchange;
 use super::audit::{self, Recorder};
-use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
+use super::messages::{LogCommand, LogMessage, SessionEndReply, ToReplicaInbox};
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedState, ToShardInbox};
@@ -135,6 +135,7 @@ struct EventLoop {
     published: (ServingState, Instant),
     /// When [`Self::reclaim`] continues, if it has work left.
     next_reclaim: Option<Instant>,
+    session_ends: Vec<(SessionEnd, SessionEndReply)>,
 }
 
 impl EventLoop {
@@ -174,6 +175,7 @@ impl EventLoop {
             log_tick: wiring.tick,
             next_log_tick: started + wiring.tick,
             next_reclaim: None,
+            session_ends: Vec::new(),
         }
     }
 
@@ -221,6 +223,7 @@ impl EventLoop {
             }
             ToReplicaInbox::Query(query) => self.output.queries.start(query),
             ToReplicaInbox::QueryPart(query, part) => self.output.add_query_part(&mut self.replica, now, query, *part),
+            ToReplicaInbox::EndSession(end, reply) => self.session_ends.push((end, reply)),
             ToReplicaInbox::Log(LogMessage::Report(report)) => {
                 self.output.stopwatch.on_report(&report, now.instant);
                 if let Report::Durable { through, took } = report {
@@ -323,12 +326,24 @@ impl EventLoop {
     async fn end_turn(&mut self) {
         let handled = clock::now();
         self.output.meters.handled(handled);
-        self.replica.end_turn(Now { instant: handled, wall: clock::wall() });
+        let now = Now { instant: handled, wall: clock::wall() };
+        self.advance_session_ends(now);
+        self.replica.end_turn(now);
         if let Some(peers) = &self.output.peers {
             peers.pause_between_reads(self.replica.read_pause());
         }
         self.output.perform(&mut self.replica).await;
         self.output.grant_lease(self.replica.serves_until()).await;
         self.output.audit(Recorder::end_turn);
+        self.advance_session_ends(now);
+    }
+
+    fn advance_session_ends(&mut self, now: Now) {
+        for (mut end, reply) in std::mem::take(&mut self.session_ends) {
+            match self.replica.advance_session_end(now, &mut end) {
+                Some(result) => _ = reply.send(result),
+                None => self.session_ends.push((end, reply)),
+            }
+        }
     }
 }

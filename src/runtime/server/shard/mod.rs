@@ -426,8 +426,9 @@ impl Host {
 
     /// Health checks need no login, so they show only what everybody may read.
     fn report_nearly_full(&self, version: &Version) {
-        let mut znodes = top::nearly_full(version, self.options.core.client_buffer_bytes);
-        let sight = Sight { view: Some(version), identities: &[], options: &self.options.core.auth };
+        let core = &self.options.core;
+        let mut znodes = top::nearly_full(version, core.client_buffer_bytes, core.value_bytes_max());
+        let sight = Sight { view: Some(version), identities: &[], options: &core.auth };
         for path in znodes.iter_mut().filter_map(|znode| znode.path.as_mut()) {
             *path = sight.shown(path).into_owned();
         }

@@ -1,8 +1,10 @@
-//! Runs an admin command on all members, for `top`, `limit` and `transfer`.
+//! Runs an admin command on the members of an ensemble.
 
 use std::collections::BTreeSet;
+use std::process::ExitCode;
+use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 use zoo_core::ids::ServerId;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::verdict::Port;
@@ -13,6 +15,8 @@ use super::{Answer, Survey, SurveyArgs};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::columns::printable;
+use crate::common::election;
+use crate::common::logging::{print_error, print_text};
 
 /// The advice if a member cannot be asked.
 pub(in crate::cli) const NAME_MEMBERS: &str = "name the running members with --server or ZOO_CONNECT. Name their admin ports if those are mapped, or differ in TLS";
@@ -67,6 +71,16 @@ impl Members {
         Ok(Self { survey, authorization, reached, missing })
     }
 
+    /// Finds the members for a change that needs no leader, and may be the cure for the elections. Waits for one only if
+    /// the list of members needs a session.
+    pub(in crate::cli) fn find_for_change(args: &SurveyArgs) -> Result<Self, Failure> {
+        election::outlast(
+            election::WAIT_MAX,
+            || Self::find(args, true),
+            |found| found.as_ref().is_ok_and(|members| members.is_any_electing() && !members.are_listed()),
+        )
+    }
+
     /// Whether a member waits for a leader, or synchronizes with one.
     pub(in crate::cli) fn is_any_electing(&self) -> bool {
         use State::{Electing, LeaseOverdue, ReadOnly, Synchronizing};
@@ -86,7 +100,7 @@ impl Members {
     }
 
     /// Whether the ensemble's list of members is known.
-    pub(in crate::cli) const fn are_listed(&self) -> bool {
+    const fn are_listed(&self) -> bool {
         self.survey.membership.is_some()
     }
 
@@ -143,21 +157,70 @@ impl Members {
         command: &str,
         body: Option<&Value>,
     ) -> Vec<Result<Value, String>> {
+        self.call(members, command, body, self.survey.timeout).into_iter().map(|response| success(response?)).collect()
+    }
+
+    /// Like [`Self::run`], with its own `timeout`. A response may have an `error`.
+    pub(in crate::cli) fn call(
+        &self,
+        members: &[Member],
+        command: &str,
+        body: Option<&Value>,
+        timeout: Duration,
+    ) -> Vec<Result<Value, String>> {
         let (path, body) = (format!("/commands/{command}"), body.map(Value::to_string));
         let authorization = self.authorization.clone();
-        let job = move |server: &Server| {
-            let response = server.http(&path, authorization.as_deref(), body.as_deref())?;
-            match response["error"].as_str() {
-                Some(error) if error.starts_with("Unknown command") => {
-                    Err("this is not a current zoo-server".to_owned())
-                }
-                Some(error) => Err(error.to_owned()),
-                None if response["command"].is_string() => Ok(response),
-                None => Err("the response is not that of a zoo-server".to_owned()),
-            }
-        };
-        self.survey.in_parallel(members.iter().map(|member| (&member.admin_port, job.clone())))
+        let job = move |server: &Server| Ok(server.http(&path, authorization.as_deref(), body.as_deref())?);
+        self.survey.in_parallel_for(timeout, members.iter().map(|member| (&member.admin_port, job.clone())))
     }
+
+    /// Makes a change on the members in `changing`, and prints what has happened. `result` says what each of them has
+    /// afterwards. With `json`, the output is that object and the two lists of members.
+    pub(in crate::cli) fn change(
+        mut self,
+        changing: &[Member],
+        (command, body): (&str, &Value),
+        result: &str,
+        json: Option<Value>,
+    ) -> ExitCode {
+        let mut changed = Vec::new();
+        for (member, response) in changing.iter().zip(self.run(changing, command, Some(body))) {
+            match response {
+                Ok(_) => changed.push(member),
+                Err(problem) => self.missing.push((member.address.clone(), problem)),
+            }
+        }
+        if let Some(mut object) = json {
+            let entry = |member: &&Member| json!({ "address": member.address.to_string(), "id": member.health.id });
+            (object["changed"], object["missing"]) = (changed.iter().map(entry).collect(), missing_json(&self.missing));
+            print_text(&format!("{object:#}\n"));
+        } else {
+            changed.iter().for_each(|member| print_text(&format!("{}: {result}\n", member.address)));
+        }
+        for (address, reason) in &self.missing {
+            print_error(printable(&[format!("zoo-server: {address} may lack the change: {reason}")]).trim_end());
+        }
+        ExitCode::from(if self.missing.is_empty() { 0 } else { EXIT_FAILED })
+    }
+}
+
+/// The response to an admin command, unless it has an error.
+pub(in crate::cli) fn success(response: Value) -> Result<Value, String> {
+    match response["error"].as_str() {
+        _ if lacks_command(&response) => Err("this is not a current zoo-server".to_owned()),
+        Some(error) => Err(error.to_owned()),
+        None => Ok(response),
+    }
+}
+
+/// Whether the response comes from another program, such as Apache's server, or from an earlier release.
+pub(in crate::cli) fn lacks_command(response: &Value) -> bool {
+    response["error"].as_str().map_or(!response["command"].is_string(), |error| error.starts_with("Unknown command"))
+}
+
+/// The members that could not be asked, for `--json`.
+pub(in crate::cli) fn missing_json(missing: &[(HostPort, String)]) -> Value {
+    missing.iter().map(|(address, reason)| json!({ "address": address.to_string(), "reason": reason })).collect()
 }
 
 /// A failure that quotes a server, whose text must not control the terminal.

@@ -336,12 +336,19 @@ impl Survey {
         &self,
         jobs: impl Iterator<Item = (&'a HostPort, impl FnOnce(&Server) -> Result<T, E> + Send + 'static)>,
     ) -> Vec<Result<T, E>> {
-        let deadline = Instant::now() + self.timeout;
+        self.in_parallel_for(self.timeout, jobs)
+    }
+
+    fn in_parallel_for<'a, T: Send + 'static, E: From<String> + Send + 'static>(
+        &self,
+        timeout: Duration,
+        jobs: impl Iterator<Item = (&'a HostPort, impl FnOnce(&Server) -> Result<T, E> + Send + 'static)>,
+    ) -> Vec<Result<T, E>> {
+        let deadline = Instant::now() + timeout;
         let mut started = Vec::new();
         for (address, job) in jobs {
             let (sender, receiver) = mpsc::channel();
-            let server =
-                Server { address: address.clone(), credentials: self.credentials.clone(), timeout: self.timeout };
+            let server = Server { address: address.clone(), credentials: self.credentials.clone(), timeout };
             // Never join this thread, because it may run past the deadline. The socket timeout does not limit a name
             // lookup, or a response that trickles in slowly.
             started.push(thread::Builder::new().spawn(move || sender.send(job(&server)).is_ok()).map(|_| receiver));

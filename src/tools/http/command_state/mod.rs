@@ -18,6 +18,8 @@ pub(in crate::http) struct CommandState {
     pub(in crate::http) restores: RateLimit,
     /// Makes the requests for `top` run one at a time.
     pub(in crate::http) tops: tokio::sync::Mutex<()>,
+    /// The task that ends the last change of the log level.
+    pub(in crate::http) log_timer: tokio::sync::Mutex<Option<tokio::task::JoinHandle<()>>>,
     /// Executes the `restore` command. It is set once the server has started.
     pub(in crate::http) restorer: OnceLock<Arc<dyn Restorer>>,
 }

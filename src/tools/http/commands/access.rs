@@ -1,4 +1,4 @@
-//! Decides who may run the commands `snapshot`, `restore`, `shed_connections`, `limit` and `transfer`.
+//! Decides who may run the commands that need an administrator.
 
 use std::net::IpAddr;
 
@@ -16,7 +16,7 @@ use crate::http::access::{self, LoginError, Password};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, is_proxied};
 use crate::http::options::Access;
-use crate::http::origin::has_known_host;
+use crate::http::origin::{has_known_host, is_page};
 use crate::http::tree_access;
 
 /// Checks that the client may run `snapshot` or `restore`. These commands read or replace the whole tree, and bypass
@@ -32,9 +32,11 @@ pub(super) async fn authorize(
     headers: &HeaderMap,
 ) -> reply::Result<AdminRecorder> {
     let commands = &context.options.commands;
-    let is_control = matches!(command, Command::ShedConnections | Command::Limit | Command::Transfer);
+    let is_control = !matches!(command, Command::Snapshot | Command::Restore);
     let access = match command {
         Command::Restore => commands.restore,
+        // By default any client can change the ACL of `/`, and could then take any lock.
+        Command::EndSession if commands.control == Access::RootAcl => Access::SuperUser,
         _ if is_control => commands.control,
         _ => commands.snapshot,
     };
@@ -45,7 +47,11 @@ pub(super) async fn authorize(
         ));
     }
     let options = context.options.clients.auth.clone();
-    let identities = identities(context, headers, peer).await;
+    let identities = if command == Command::EndSession && is_page(headers) {
+        editor(context, peer, headers)
+    } else {
+        identities(context, headers, peer).await
+    };
     let presented = identities.as_deref().unwrap_or_default();
     let audit =
         AdminRecorder::new(context.options.commands.audit.clone(), command.name(), peer.address.ip(), presented);
@@ -64,7 +70,10 @@ pub(super) async fn authorize(
     if result == Err(Refusal::NotAuthorized) {
         tracing::warn!(target: "http", peer = %peer.address, command = command.name(), "admin command not authorized");
         audit.finished(false);
-        if is_control && access == Access::SuperUser {
+        if command == Command::EndSession {
+            let advice = "Not authorized: log in as the super user (DigestAuthenticationProvider.superDigest)";
+            return Err(Refusal::Other(StatusCode::FORBIDDEN, advice.to_owned()));
+        } else if is_control && access == Access::SuperUser {
             let advice = "Not authorized: log in as the super user, or see admin.clientControl.enabled";
             return Err(Refusal::Other(StatusCode::FORBIDDEN, advice.to_owned()));
         } else if is_control {
@@ -77,6 +86,15 @@ pub(super) async fn authorize(
         }
     }
     result.map(|()| audit)
+}
+
+/// The identities of the console's user, if the console may change anything.
+fn editor(context: &Context, peer: &Peer, headers: &HeaderMap) -> reply::Result<Vec<Id<'static>>> {
+    if !context.options.console.policy.may_write {
+        let advice = "Not authorized: the console changes nothing without admin.console.write=true";
+        return Err(Refusal::Other(StatusCode::FORBIDDEN, advice.to_owned()));
+    }
+    Ok(tree_access::identities(context, peer, headers)?)
 }
 
 /// The identities that decide which names of znodes the response to `command` shows.

@@ -2,7 +2,6 @@
 
 use std::num::NonZeroU64;
 
-use hyper::Method;
 use serde::Deserialize;
 use serde_json::Value;
 use zoo_core::shard::{ClientName, LIMITS_MAX, Limit, TooManyLimits};
@@ -12,9 +11,7 @@ use zoo_runtime::fields;
 use super::access;
 use super::reply::{self, Refusal};
 use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request, method_not_allowed, read_body};
-
-const BODY_BYTES_MAX: usize = 4096;
+use crate::http::exchange::{Peer, Request};
 
 /// The body of the request.
 #[derive(Default, Deserialize)]
@@ -48,13 +45,8 @@ impl Change {
 
 pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> reply::Result {
     let audit = access::authorize(context, peer, Command::Limit, request.headers()).await?;
-    if request.method() != Method::POST {
-        return Ok(method_not_allowed("POST"));
-    }
-    let change: Change = match read_body(request.into_body(), BODY_BYTES_MAX).await {
-        Ok(body) => {
-            serde_json::from_slice(&body).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?
-        }
+    let change: Change = match reply::posted(Command::Limit, request).await {
+        Ok(change) => change,
         Err(response) => return Ok(response),
     };
     let (limit, inspector) = (change.limit().map_err(Refusal::invalid)?, context.inspector()?);

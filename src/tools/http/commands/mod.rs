@@ -8,10 +8,14 @@
 //! | `shed` | closes client connections |
 //! | `top`, `limit` | find the client that causes the load, and slow it down |
 //! | `transfer` | moves the leadership |
+//! | `end_session` | ends a client's session |
+//! | `log_level` | changes the log level for a while |
 //! | `reply` | the HTTP responses |
 
 mod access;
+mod end_session;
 mod limit;
+mod log_level;
 mod queries;
 mod reply;
 mod restore;
@@ -38,8 +42,9 @@ const METHODS: &str = "GET, HEAD, POST, TRACE, OPTIONS";
 /// `base`.
 pub(super) fn name_in<'a>(path: &'a str, base: &str) -> Option<&'a str> {
     // The console and the command line must find these whatever `admin.commandURL` says.
-    let base =
-        if matches!(path, "/commands/top" | "/commands/limit" | "/commands/transfer") { "/commands" } else { base };
+    let is_own =
+        matches!(path.strip_prefix("/commands/"), Some("top" | "limit" | "transfer" | "end_session" | "log_level"));
+    let base = if is_own { "/commands" } else { base };
     let rest = path.strip_prefix(base)?;
     rest.strip_prefix('/').or_else(|| rest.is_empty().then_some(rest))
 }
@@ -82,6 +87,10 @@ async fn run(context: &Arc<Context>, peer: &Peer, command: Command, request: Req
         limit::run(context, peer, request).await
     } else if command == Command::Transfer {
         transfer::run(context, peer, request).await
+    } else if command == Command::EndSession {
+        end_session::run(context, peer, request).await
+    } else if command == Command::LogLevel {
+        log_level::run(context, peer, request).await
     } else if request.method() == Method::POST {
         Ok(method_not_allowed("GET, HEAD"))
     } else if command == Command::Top {

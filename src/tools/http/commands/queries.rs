@@ -91,7 +91,9 @@ fn body(context: &Context, command: Command, inspection: Inspection) -> String {
         | Command::ShedConnections
         | Command::Snapshot
         | Command::Top
-        | Command::Transfer => {
+        | Command::Transfer
+        | Command::EndSession
+        | Command::LogLevel => {
             panic!("{command:?} has its own handler")
         }
     })

@@ -1,8 +1,9 @@
 //! The HTTP responses of the admin commands.
 
 use bytes::Bytes;
-use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
+use hyper::{Method, StatusCode};
+use serde::de::DeserializeOwned;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
 use zoo_runtime::monitor::Inspection;
@@ -10,7 +11,7 @@ use zoo_runtime::monitor::listings::TooLarge;
 use zoo_runtime::server::inspector::Unavailable;
 
 use crate::http::command_state::TooSoon;
-use crate::http::exchange::{JSON, Response, whole};
+use crate::http::exchange::{JSON, Request, Response, method_not_allowed, read_body, whole};
 use crate::http::failure::Failure;
 
 pub(super) type Result<T = Response> = std::result::Result<T, Refusal>;
@@ -120,6 +121,20 @@ pub(super) fn check_serving(command: Command, inspection: &Inspection) -> Result
     } else {
         Ok(())
     }
+}
+
+/// Reads the JSON body of a `POST`. The error is the response to any other request.
+pub(super) async fn posted<T: DeserializeOwned>(
+    command: Command,
+    request: Request,
+) -> std::result::Result<T, Response> {
+    const BODY_BYTES_MAX: usize = 4096;
+    if request.method() != Method::POST {
+        return Err(method_not_allowed("POST"));
+    }
+    let body = read_body(request.into_body(), BODY_BYTES_MAX).await?;
+    serde_json::from_slice(&body)
+        .map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")).response(command.name()))
 }
 
 pub(super) fn ok(body: impl Into<Bytes>) -> Response {

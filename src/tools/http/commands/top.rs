@@ -43,7 +43,8 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
         let mut all = top::load(&traffic, health.id);
         all.limits = health.limits;
         if has_tree {
-            (all.subtrees, all.nearly_full) = (top::subtrees(&version), top::nearly_full(&version, rules.buffer_bytes));
+            all.subtrees = top::subtrees(&version);
+            all.nearly_full = top::nearly_full(&version, rules.buffer_bytes, rules.value_bytes_max);
         }
         others.into_iter().for_each(|other| all.merge(other));
         let sight = Sight { view: has_current_acls.then_some(&version), identities: &identities, options: &rules.auth };

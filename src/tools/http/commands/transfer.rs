@@ -1,7 +1,7 @@
 //! The admin command `transfer`, with which this member yields the leadership or asks for it. The response says only that
 //! the transfer has begun.
 
-use hyper::{Method, StatusCode};
+use hyper::StatusCode;
 use serde::Deserialize;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::command::Command;
@@ -10,9 +10,7 @@ use zoo_runtime::fields;
 use super::access;
 use super::reply::{self, Refusal};
 use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request, method_not_allowed, read_body};
-
-const BODY_BYTES_MAX: usize = 4096;
+use crate::http::exchange::{Peer, Request};
 
 /// The body of the request.
 #[derive(Deserialize)]
@@ -24,13 +22,8 @@ struct Transfer {
 
 pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> reply::Result {
     let audit = access::authorize(context, peer, Command::Transfer, request.headers()).await?;
-    if request.method() != Method::POST {
-        return Ok(method_not_allowed("POST"));
-    }
-    let Transfer { lead } = match read_body(request.into_body(), BODY_BYTES_MAX).await {
-        Ok(body) => {
-            serde_json::from_slice(&body).map_err(|error| Refusal::invalid(format!("invalid JSON: {error}")))?
-        }
+    let Transfer { lead } = match reply::posted(Command::Transfer, request).await {
+        Ok(transfer) => transfer,
         Err(response) => return Ok(response),
     };
     audit.invoked();

@@ -2,11 +2,13 @@
 //! the log and the network link to the leader.
 
 mod failover;
+mod session_ends;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::session_ends::AfterEviction;
 use super::backlog::Backlog;
 use super::detector::Detector;
 use super::digests::Digests;
@@ -78,6 +80,8 @@ pub(crate) struct Following {
     /// The zxid of the tree when the log last asked for a snapshot.
     offered: Option<Zxid>,
     forwarding: Forwarding,
+    /// The sessions that an operator ends, until their connections to this server are closed.
+    evictions: Vec<(SessionId, AfterEviction)>,
     reconfiguration: Reconfiguration,
     digests: Digests,
     /// The size of the records applied during the synchronization, since the shards last got a version.
@@ -122,6 +126,7 @@ impl Following {
             pending: ProposalQueue::default(),
             offered: None,
             forwarding: Forwarding::default(),
+            evictions: Vec::new(),
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
             unreleased_bytes: 0,
@@ -471,6 +476,7 @@ impl Following {
         if self.is_serving() {
             self.zab.report_room(disk_room(cx.common));
         }
+        self.finish_evictions(cx.common);
         while let Some(action) = self.zab.poll() {
             self.check_kept(cx, &action);
             self.perform(cx, action)?;
@@ -525,8 +531,12 @@ impl Following {
                 }
             }
             LearnerAction::HandoverConfirmed => self.reconfiguration.end_handover_wait(cx)?,
-            LearnerAction::Canvassed => self.zab.answer_canvass(could_lead(cx)),
-            LearnerAction::Successor(successor) => {
+            LearnerAction::Canvassed { preferred } => {
+                self.zab.answer_canvass(could_lead(cx) && preferred.is_none_or(|next| agrees_to_preferred(cx, next)));
+            }
+            LearnerAction::Evict(session) => self.evict(cx.common, session, AfterEviction::Confirmation),
+            LearnerAction::Successor(successor, motive) => {
+                cx.note_transfer(successor, motive);
                 cx.carryover.designate(Some(successor).filter(|successor| !cx.election.is_unreachable(*successor)));
                 return Err(StepDown::because("the leadership was transferred"));
             }
@@ -754,6 +764,15 @@ fn could_lead(cx: &Context<'_>) -> bool {
     let has_vote = active.is_participant(my_id) && active.weight(my_id) != 0;
     let has_disk = !cx.common.space().is_disk_full() && !cx.disk.has_lost_files() && !cx.hanging_disk.is_slow();
     has_vote && has_disk && trust::current(cx) == Trust::Complete
+}
+
+/// A server that does not prefer itself would pass the leadership on again.
+fn agrees_to_preferred(cx: &Context<'_>, next: ServerId) -> bool {
+    if next == cx.options.my_id() {
+        cx.options.preferred_leaders().contains(&next) && cx.election.can_reach_quorum()
+    } else {
+        !cx.election.is_unreachable(next)
+    }
 }
 
 /// Applies a record while this server does not serve. Only kept connections need responses and watch events.

@@ -1,12 +1,14 @@
 //! [`Leading`] connects the ZAB leader to the pipeline, the log and the learners' connections.
 
 mod ending;
+mod session_ends;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::session_ends::Eviction;
 use super::former_links::FormerLinks;
 use super::learner_request::LearnerRequest;
 use super::links::{Incoming, Links};
@@ -60,6 +62,10 @@ pub(crate) struct Leading {
     /// Whether the process ends after the transfer.
     is_stopping: bool,
     close_queue: CloseQueue,
+    /// The sessions that an operator ends, until their connections are closed.
+    evictions: BTreeMap<SessionId, Eviction>,
+    /// Until then, a member that has not joined may serve on a lease of an earlier leader.
+    first_hold_until: Instant,
     former_links: FormerLinks,
     unanswered: Unanswered,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
@@ -103,6 +109,8 @@ impl Leading {
             next_transfer: cx.now(),
             is_stopping: false,
             close_queue: CloseQueue::default(),
+            evictions: BTreeMap::new(),
+            first_hold_until: cx.now(),
             former_links: FormerLinks::default(),
             unanswered: Unanswered::default(),
             moved_sessions: BTreeMap::new(),
@@ -121,6 +129,7 @@ impl Leading {
         // Only now have the sessions that moved away from this member lost their owner.
         let (since, until) = (now.max(cx.carryover.grace_until()), now + cx.options.zab().hold());
         cx.common.pipeline_mut().sessions_mut().hold_unowned(since, until);
+        self.first_hold_until = until;
         self.committed_version = cx.common.published().clone();
         cx.history.epoch_started(epoch);
         cx.common.meter_mut().begin_term();
@@ -569,6 +578,8 @@ impl Leading {
                 self.former_links.add_hold(hold_of(cx, link, granted, reported))
             }
             LeaderAction::Claimed { by } => self.handle_claim(cx, by),
+            LeaderAction::EndSession(session) => self.end_session(cx, session),
+            LeaderAction::Evicted { link, session } => self.note_evicted(link, session),
             LeaderAction::SyncDone => {
                 cx.common.confirm_sync();
                 cx.publish_ready();

@@ -10,22 +10,24 @@ use crate::replica::member::kept::Kept;
 use crate::replica::member::leading::stalled::Stalled;
 use crate::replica::message::CloseReason;
 use crate::replica::transfer::{Transfer, TransferRefused};
-use crate::zab::{Goal, Outstanding, Parting, ProposalQueue, Proposals};
+use crate::zab::{Goal, Motive, Outstanding, Parting, ProposalQueue, Proposals};
 
 impl Leading {
-    pub(crate) fn transfer(&mut self, cx: &Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
+    pub(crate) fn transfer(&mut self, cx: &mut Context<'_>, transfer: Transfer) -> Result<(), TransferRefused> {
         self.is_stopping |= transfer == Transfer::Leave;
         match transfer {
             Transfer::Leave if self.zab.is_ending() => self.zab.leave_after_transfer(),
-            Transfer::Claim if !self.zab.is_ending() => {}
+            Transfer::Claim if !self.zab.is_ending() => cx.note_transfer(cx.options.my_id(), Motive::Operator),
             Transfer::Leave => self.begin_transfer(cx, Goal::LEAVE)?,
-            Transfer::Yield | Transfer::Claim => self.begin_transfer(cx, Goal::YIELD)?,
+            Transfer::Yield | Transfer::Claim => {
+                self.begin_transfer(cx, Goal { motive: Motive::Operator, ..Goal::YIELD })?
+            }
         }
         Ok(())
     }
 
     pub(super) fn handle_claim(&mut self, cx: &Context<'_>, by: ServerId) {
-        if let Err(why) = self.begin_transfer(cx, Goal { wanted: Some(by), stays: true }) {
+        if let Err(why) = self.begin_transfer(cx, Goal { wanted: Some(by), stays: true, motive: Motive::Operator }) {
             tracing::warn!(target: "ensemble", server = by.0, %why, "ignoring a request for the leadership");
         }
     }
@@ -36,6 +38,7 @@ impl Leading {
         let others = || self.zab.learners().map(|learner| learner.server);
         if self.has_clients() {
             self.transfer_if_due(cx);
+            self.transfer_to_preferred(cx);
         } else if cx.hanging_disk.is_lost() && cx.configurations.active().contains_quorum(others()) {
             return Err(StepDown::because("the log makes no progress; check for a hung or overloaded disk"));
         }
@@ -58,6 +61,21 @@ impl Leading {
                 Ok(()) => tracing::info!(target: "ensemble", "the epoch has few zxids left, passing the leadership on"),
                 Err(_) => self.next_transfer = cx.now() + cx.options.ticks(1),
             }
+        }
+    }
+
+    fn transfer_to_preferred(&mut self, cx: &mut Context<'_>) {
+        let preferred = cx.options.preferred_leaders();
+        if preferred.is_empty() || preferred.contains(&cx.options.my_id()) {
+            return;
+        }
+        let now = cx.now();
+        let period = cx.carryover.preference().period(now, cx.options.zab());
+        if let Some(next) = period.and_then(|period| self.zab.steady_follower(preferred, period))
+            && self.begin_transfer(cx, Goal { wanted: Some(next), stays: true, motive: Motive::Preference }).is_ok()
+        {
+            tracing::info!(target: "ensemble", server = next.0, "offering the leadership to a preferred leader");
+            cx.note_transfer(next, Motive::Preference);
         }
     }
 
@@ -116,6 +134,7 @@ impl Leading {
         match self.zab.parting() {
             _ if self.is_stopping => "this server is stopping",
             Some(Parting::Transfer { stays: false, .. }) => "this server's disk hangs",
+            Some(Parting::Transfer { motive: Motive::Preference, .. }) => "zoo.preferredLeaders lists that server",
             _ if cx.common.pipeline().is_epoch_nearly_full() => "the epoch has few zxids left",
             _ => "an operator has asked for it",
         }
@@ -124,7 +143,7 @@ impl Leading {
     /// Prepares the member for what follows the term.
     pub(super) fn part(&self, cx: &mut Context<'_>, why: String) -> StepDown {
         match self.zab.parting() {
-            Some(Parting::Transfer { next, stays }) => {
+            Some(Parting::Transfer { next, stays, .. }) => {
                 tracing::info!(target: "ensemble", new_leader = next.0, why = self.transfer_cause(cx), "transferring the leadership");
                 match stays {
                     true => cx.carryover.designate(Some(next)),
