@@ -194,7 +194,7 @@ def compare_http(release, apache, ours):
         if path == "//ruok" and release.version >= (3, 10):
             continue  # its Jetty refuses empty segments
         theirs, mine = (fetch(server, "/commands" + path, method) for server in (apache, ours))
-        newer = b"limit|top|transfer" + (b"" if release.version >= (3, 10) else b"|shed_connections|snapshot|restore")
+        newer = b"end_session|limit|log_level|top|transfer" + (b"" if release.version >= (3, 10) else b"|shed_connections|snapshot|restore")
         body = re.sub(rb'<a href="/commands/(%b)".*\n<br/>\n' % newer, b"", mine.body)
         assert (theirs.status, theirs.body) == (mine.status, body), (method, path, theirs, mine)
         assert theirs.headers["Content-Type"] == mine.headers["Content-Type"], (method, path)

@@ -15,6 +15,9 @@ from tests.system.lib.web import admin_keys, command, fetch
 
 # A stall must neither move the leader nor end a lease.
 PATIENT = {"tickTime": 4000, "zoo.failover": 0, "maxSessionTimeout": 600_000}
+# A preferred member must follow for 15 ticks. A stall can make an offer fail, and the next one comes later.
+BRISK = PATIENT | {"tickTime": 1000, "syncLimit": 30, "initLimit": 30, "leader.maxTimeToWaitForEpoch": 30_000}
+OFFERS_SECONDS = 150
 KEYS = {"DigestAuthenticationProvider.superDigest": digest_id("super:secret"), "audit.enable": "true"}
 SUPER = ("--auth", "digest:super:secret")
 EPHEMERAL = 1
@@ -144,7 +147,7 @@ def test_only_the_super_user_ends_a_session_and_that_is_audited(new_ensemble):
 @pytest.mark.full
 @pytest.mark.parametrize("fault", ["frozen", "leader dies"])
 def test_a_session_ends_although_its_member_stays_frozen(new_ensemble, fault):
-    ensemble = new_ensemble(["zoo"] * 5, config={"tickTime": 500, "syncLimit": 6, "maxSessionTimeout": 600_000})
+    ensemble = new_ensemble(["zoo"] * 5, config=PATIENT | {"tickTime": 500, "syncLimit": 10})
     leader = start(ensemble)
     host, asked = others(ensemble, leader)[:2]
     holder, waiter = hold(ensemble[host]), Client(ensemble[asked], timeout_ms=600_000)
@@ -180,13 +183,13 @@ def test_a_session_ends_in_a_mixed_ensemble(new_ensemble, kinds):
 
 def logs_debug(ensemble, member):
     """Whether the member logs a line of the level `debug` for a new session. A warning marks the end of its log."""
-    before = member.log_length()
-    Client(member).end()
+    before, client = member.log_length(), Client(member)
+    client.end()
     with socket.create_connection((member.host, member.port)) as stranger:
         stranger.sendall(b"GET / HTTP/1.0\r\n\r\n")
         mark = f":{stranger.getsockname()[1]} "
         ensemble.wait("the warning", lambda: mark in member.log(before))
-    return " DEBUG " in member.log(before)
+    return f"DEBUG session: session opened session={client.session:#x}" in member.log(before)
 
 
 def test_the_log_level_changes_for_a_while(new_ensemble):
@@ -219,24 +222,23 @@ def test_the_log_level_changes_for_a_while(new_ensemble):
 
 @pytest.mark.system
 def test_the_leadership_goes_to_a_preferred_member(new_ensemble):
-    config = {"tickTime": 200, "syncLimit": 100, "initLimit": 100, "zoo.failover": 0, "maxSessionTimeout": 600_000}
-    ensemble = new_ensemble(config=config | {"zoo.preferredLeaders": "1"})
+    ensemble = new_ensemble(config=BRISK | {"zoo.preferredLeaders": "1"})
     leader = ensemble.start([2, 3])
     clients = [Client(ensemble[identity], timeout_ms=600_000) for identity in (2, 3)]
     ensemble.spawn([1])
-    ensemble.wait("the preferred member leads", lambda: ensemble[1].mode() == "leader")
+    ensemble.wait("the preferred member leads", lambda: ensemble[1].mode() == "leader", OFFERS_SECONDS)
     assert all(client.sync() == OK for client in clients), "the connections stay"
     assert "zoo.preferredLeaders lists that server" in ensemble[leader].log()
 
 
 @pytest.mark.full
 def test_an_operators_transfer_outlasts_the_preference(new_ensemble):
-    ensemble = new_ensemble(config={"tickTime": 400, "syncLimit": 50, "initLimit": 50, "zoo.failover": 0, "zoo.preferredLeaders": "3"})
+    ensemble = new_ensemble(config=BRISK | {"zoo.preferredLeaders": "3"})
     start(ensemble)
-    ensemble.wait("the preferred member leads", lambda: ensemble[3].mode() == "leader")
+    ensemble.wait("the preferred member leads", lambda: ensemble[3].mode() == "leader", OFFERS_SECONDS)
     ensemble.wait_settled()
     run(ensemble, "transfer", "--to-member", 1, *SUPER)
-    holds_for("no offer", lambda: "offering the leadership" not in ensemble[1].log(), 15)
+    holds_for("no offer", lambda: "offering the leadership" not in ensemble[1].log(), 35)
 
 
 @pytest.mark.parametrize(
