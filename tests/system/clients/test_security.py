@@ -457,8 +457,8 @@ def test_tls_load_go(put_load, tmp_path):
 def test_tls_load_rust(put_load):
     """A Rust client with rustls. Its first build takes minutes."""
     target = os.path.join(ROOT, "target", "tls_load_rust")
-    subprocess.check_call(["cargo", "build", "--locked", "-q", "--target-dir", target], cwd=f"{SOURCES}/rust")
-    put_load([f"{target}/debug/load"], store("ca.pem"), store("client.pem"))
+    subprocess.check_call(["cargo", "build", "--locked", "-q", "--examples", "--target-dir", target], cwd=f"{SOURCES}/rust")
+    put_load([f"{target}/debug/examples/load"], store("ca.pem"), store("client.pem"))
 
 
 @pytest.mark.system
