@@ -69,7 +69,7 @@ use self::limit::Limit;
 use self::local::Awaited;
 pub use self::local::{LearnerReopened, ReadOnlyReopened, Route, Upgrade};
 use self::password::KeyOptions;
-pub use self::path::CONFIG_PATH;
+pub use self::path::{CONFIG_PATH, parent_for_delete};
 pub use self::prep::{COUNTING_CHILD, multi_cost};
 use self::prep::{FailedMulti, Prep, SessionState};
 pub use self::reconfig::QuorumView;

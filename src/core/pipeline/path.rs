@@ -23,7 +23,7 @@ pub(super) fn parent_for_create(path: &str) -> Option<&str> {
 
 /// Returns the parent of the znode to delete (Apache's `getParentPathAndValidate`). Returns `None` if the path has no
 /// slash, contains a NUL or names a system znode. The request must then fail with BAD_ARGUMENTS.
-pub(super) fn parent_for_delete(path: &str) -> Option<&str> {
+pub fn parent_for_delete(path: &str) -> Option<&str> {
     if SPECIAL.contains(&path) { None } else { parent_for_create(path) }
 }
 

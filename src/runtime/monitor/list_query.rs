@@ -11,6 +11,7 @@ use zoo_core::shard::{ClientName, Connection, Interest, Shard};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::watch::{WatchCounts, Watcher};
 
+use super::filter::Filter;
 use super::listings::{CONNECTION_BYTES, ENTRY_BYTES, Reservation};
 use crate::admin::status::{ConnectionSession, ConnectionStatus};
 
@@ -25,8 +26,8 @@ const PATH_OVERHEAD_BYTES: usize = 64;
 pub enum ListQuery {
     /// All connections.
     Connections,
-    /// All watched paths that contain the given text as a substring.
-    Watches(String),
+    /// All watched paths that match the filter.
+    Watches(Filter),
     /// The paths that one session watches.
     WatchesOf(SessionId),
 }
@@ -87,14 +88,14 @@ impl ListResult {
         let mut indexes = 0..u32::MAX;
         let mut add_next = move |shard: &Shard, result: &mut Self| {
             let index = indexes.next()?;
-            let ((path, counts), text) = match &query {
+            let ((path, counts), filter) = match &query {
                 ListQuery::Connections => return result.add_connection(shard, index, timeout),
-                ListQuery::Watches(text) => (shard.watches().census(index)?, text.as_str()),
+                ListQuery::Watches(filter) => (shard.watches().census(index)?, Some(filter)),
                 ListQuery::WatchesOf(_) => {
-                    (shard.watches().census_of(Watcher(shard.connection(owner?)?.id.slot), index)?, "")
+                    (shard.watches().census_of(Watcher(shard.connection(owner?)?.id.slot), index)?, None)
                 }
             };
-            if counts.total() > 0 && path.contains(text) {
+            if counts.total() > 0 && filter.is_none_or(|filter| filter.matches(path)) {
                 let left = space.checked_sub(path.len() + PATH_OVERHEAD_BYTES);
                 result.is_partial |= left.is_none();
                 space = left?;

@@ -7,7 +7,7 @@
 //! | `query`, `command_waiters` | a query to all threads, and those who wait for its answer |
 //! | `recorded` | merges the measurements of all threads, and derives Apache's other metrics |
 //! | `status_reports`, `summary` | merge an answer into a status, or into the console's sample |
-//! | [`listings`], `list_query`, `watch_list` | lists of connections and watches, and their memory limit |
+//! | [`listings`], `list_query`, `watch_list`, `filter` | lists of connections and watches, their memory limit and their filter |
 //! | `sight` | hides the names that the ACLs hide from a reader |
 //! | [`top`] | who causes the load, and what fills the tree |
 //! | `health_monitor`, `diagnosis` | judge the server's health, and explain why a member waits |
@@ -17,6 +17,7 @@
 pub(crate) mod command_waiters;
 pub(crate) mod diagnosis;
 pub mod disk_monitor;
+mod filter;
 pub(crate) mod health_monitor;
 mod info;
 pub(crate) mod list_query;
@@ -32,6 +33,7 @@ mod summary;
 pub mod top;
 mod watch_list;
 
+pub use filter::Filter;
 pub use info::ServerInfo;
 pub use list_query::{ListQuery, ListResult};
 pub use sight::Sight;

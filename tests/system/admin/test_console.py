@@ -23,6 +23,7 @@ from tests.system.lib.client import BAD_VERSION, Client
 from tests.system.lib.frames import (
     ADMIN,
     ALL,
+    DELETE,
     OPEN,
     READ,
     Op,
@@ -368,16 +369,7 @@ def test_tree(browser, start_console):
     server = start_console()
     with watched(browser, server, expected=r"status of 403 .*/api/(znode|children)"):
         client = connect(server)
-        create(client, "/many")
-        names = [f"/many/n{number * 7919 % CHILDREN:06}" for number in range(CHILDREN)]
-        client.ask_all(
-            Op.MULTI,
-            [
-                multi_body([(Op.CREATE, create_body(name, b"", OPEN, 0)) for name in names[at : at + 1000]])
-                for at in range(0, CHILDREN, 1000)
-            ],
-            window=4,
-        )
+        create_all(client, ["/many", *(f"/many/n{number * 7919 % CHILDREN:06}" for number in range(CHILDREN))])
         create(client, "/json", b'{"id":12345678901234567890123,"tags":["a"],"empty":{}}')
         create(client, "/binary", bytes(range(256)))
         create(
@@ -673,9 +665,12 @@ def with_consoles(new_ensemble, kinds, network):
     return ensemble
 
 
+def members_of(server):
+    return api(server, "overview").get("state", {}).get("members", [])
+
+
 def roles(server):
-    members = api(server, "overview").get("state", {}).get("members", [])
-    return {int(member["id"]): member["report"]["role"] for member in members}
+    return {int(member["id"]): member["report"]["role"] for member in members_of(server)}
 
 
 @pytest.mark.chromium
@@ -791,3 +786,250 @@ def test_a_store_that_is_away_does_not_look_empty(browser, start_console, tmp_pa
         browser.open(url(server))
         browser.wait_text(".backup", "cannot be reached")
         assert "unknown" in browser.text(".backup") and "damaged" not in browser.text("body")
+
+
+def create_all(client, paths):
+    batches = [paths[at : at + 1000] for at in range(0, len(paths), 1000)]
+    client.ask_all(Op.MULTI, [multi_body([(Op.CREATE, create_body(path, b"", OPEN, 0)) for path in batch]) for batch in batches], window=4)
+    assert client.exists(paths[-1])
+
+
+def log_in(browser, user, password):
+    browser.fill("[name=user]", user)
+    browser.fill("[name=password]", password)
+    browser.press("Enter")
+    browser.wait_gone("[name=password]")
+
+
+def assert_readable(browser, name):
+    """Nothing reaches beyond the screen, or beyond its own box."""
+    cut = browser.run("""[...document.querySelectorAll(":is(main, dialog) :is(.scroll, td, dd, pre, .name, select)")].filter((node) =>
+        node.getBoundingClientRect().right > innerWidth || node.scrollWidth > node.clientWidth + 1 && node.clientWidth > 0
+    ).map((node) => node.innerText)""")
+    shoot(browser, name)
+    assert not cut, name
+
+
+@pytest.mark.chromium
+def test_deleting_a_subtree(browser, new_ensemble):
+    """On a follower, in several batches. Only the counted znodes go, and only with the rights for all of them."""
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "loopback")
+    leader = ensemble.start()
+    server, client = ensemble[leader % 3 + 1], connect(ensemble[leader])
+    wait_for("the console serves", lambda: outcome(server) == "OK")
+    create_all(client, ["/jobs", "/jobs-2", "/jobs/a", *(f"/jobs/a/{number:0200}" for number in range(1500))])
+    create(client, "/jobs/owned", flags=EPHEMERAL)
+    create(client, "/jobs/kept", acls=[(ALL, "digest", digest_id("bob:right")), (ALL - DELETE, "world", "anyone")])
+    create(client, "/jobs/kept/inner")
+    connect(server).sync()
+    with watched(browser, server, expected=r"status of (403|404|409) .*/api/"):
+        browser.open(tree(server, "/jobs"))
+        browser.click("button", "Delete")
+        browser.wait_text(".problem", "The ACL of /jobs/kept does not let you delete its children")
+        browser.click("dialog button", "Log in")
+        log_in(browser, "bob", "right")
+        browser.wait_text("dialog", "This deletes 1,505 znodes, including 1 ephemeral znode.")
+        shoot(browser, "delete-subtree")
+        assert len(client.children("/jobs/a")) == 1500
+
+        create(client, "/jobs/a/late")
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "has created a znode here since the count")
+        assert client.sync() == 0 and client.exists("/jobs/a/late")
+        left = sum(1 + len(client.children(path)) for path in ("/jobs/a", "/jobs/kept") if client.exists(path))
+        browser.wait_text("dialog b", f"{left + 1 + bool(client.exists('/jobs/owned')):,} znodes")
+        browser.click("[type=submit]")
+        browser.wait_text(".crumbs [aria-current]", "root")
+        assert client.sync() == 0 and sorted(client.children("/")) == ["jobs-2", "zookeeper"]
+
+
+@pytest.mark.parametrize("leader", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
+def test_the_batches_of_a_deletion(new_ensemble, leader):
+    ensemble = with_consoles(new_ensemble, ["zoo", leader], "loopback")
+    assert ensemble.start() == 2
+    server, client = ensemble[1], connect(ensemble[1])
+    wait_for("the console serves", lambda: outcome(server) == "OK")
+
+    def delete(path, zxid):
+        return api(server, "edit", {"op": "deleteall", "path": path, "zxid": zxid}, post=True)
+
+    create_all(client, ["/wide", *(f"/wide/{number:0200}{rest}" for number in range(400) for rest in ("", "/leaf"))])
+    counted = api(server, "subtree", {"path": "/wide"})
+    first, second = delete("/wide", counted["zxid"]), delete("/wide", counted["zxid"])
+    assert (first["isDone"], second["isDone"], first["deleted"] + second["deleted"], counted["znodes"]) == (False, True, 801, 801)
+
+    create(client, "/wide")
+    assert delete("/wide", counted["zxid"])["code"] == "NOTEMPTY" and client.exists("/wide"), "it is not the counted one"
+    create(client, "/wide/unlisted", acls=[(ALL - READ, "world", "anyone")])
+    create(client, "/wide/unlisted/hidden")
+    create(client, "/zookeeper/quota/wide")
+    now = api(server, "subtree", {"path": "/zookeeper/quota/wide"})["zxid"]
+    assert "hidden" not in api(server, "subtree", {"path": "/wide"})["message"]
+    assert delete("/wide", now)["code"] == "NOTEMPTY" and client.exists("/wide/unlisted/hidden")
+    for path in "/", "/zookeeper", "/zookeeper/quota", "/wide/", "":
+        assert api(server, "subtree", {"path": path})["code"] == delete(path, now)["code"] == "INVALID", path
+    assert delete("/wide", "soon")["code"] == "INVALID" and client.exists("/zookeeper/quota/wide")
+
+
+@pytest.mark.chromium
+def test_no_edit_loses_the_text(browser, start_console):
+    """After a conflict, an expired login, a wrong ACL and the Escape key."""
+    server = start_console({"admin.console.write": "true"})
+    client = connect(server)
+    client.ask(Op.AUTH, auth_body("digest", b"bob:right"))
+    create(client, "/config", b"old", acls=[(ALL, "digest", digest_id("bob:right")), (READ, "world", "anyone")])
+    create(client, "/locked", acls=[(ALL, "digest", "bob:pw")])
+    typed = "document.querySelector('textarea').value"
+    with watched(browser, server, expected=r"status of 40[01349] .*/api/"):
+        browser.open(tree(server, "/config"))
+        browser.click("button", "Log in")
+        log_in(browser, "bob", "right")
+        browser.click("button", "Edit data")
+        browser.fill("textarea", "mine")
+        browser.press("Escape")
+        client.set("/config", b"theirs")
+        browser.fill("[name=path]", "/config")
+        browser.press("Enter")
+        browser.wait_text("pre", "theirs")
+        browser.click("button", "Edit data")
+        assert browser.run(typed) == "mine"
+        browser.click("[type=submit]")
+        browser.wait_text("dialog pre", "theirs")
+        shoot(browser, "conflict")
+        assert client.get("/config").data == b"theirs", "the kept text is still based on the old value"
+
+        api(server, "logout", post=True, headers={"X-Zoo-Login": browser.run("sessionStorage.getItem('login')")})
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "Your login has expired")
+        browser.click("dialog button", "Log in")
+        log_in(browser, "bob", "right")
+        browser.click("[type=submit]")
+        browser.wait_gone("dialog")
+        assert client.get("/config").data == b"mine"
+
+        browser.click("button", "Edit ACL")
+        browser.fill("textarea", "digest:bob:pw:cdrwa")
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "must be USER:HASH")
+        assert client.exists("/config")["aversion"] == 0
+        browser.click("button", "Cancel")
+        browser.click("button", "Edit ACL")
+        assert digest_id("bob:right") in browser.run(typed), "Cancel discards the text"
+        browser.click("[type=submit]")
+        wait_for("a hash is accepted", lambda: client.exists("/config")["aversion"] == 1)
+
+        browser.click(".children a", "locked")
+        browser.click(".empty button", "Delete")
+        browser.wait_text("dialog", "This deletes 1 znode.")
+        browser.click("[type=submit]")
+        wait_for("the parent allows the deletion", lambda: "locked" not in client.children("/"))
+
+
+@pytest.mark.chromium
+def test_finding_the_way_in_a_large_tree(browser, start_console):
+    server = start_console()
+    client = connect(server)
+    create_all(client, ["/big", *(f"/big/n{number:04}" for number in range(0, 2000, 2)), "/big/n0010/CamelCase", "/lock"])
+    holders = [client.create(f"/lock/{prefix * 32}__lock__", flags=3).path for prefix in "c0f5a2"]
+    client.ask(Op.GET_DATA, path_watch("/big/n0010/CamelCase", True))
+    with watched(browser, server):
+        browser.open(tree(server, "/lock"))
+        browser.wait_text(".children b", "0000000005")
+        assert [f"/lock/{name}" for name in browser.texts(".children .name")] == holders
+        assert_readable(browser, "lock")
+
+        browser.open(tree(server, "/big/n1564"))
+        browser.wait_text(".pager", "701–800 of 1,000")
+        row, box = (f"document.querySelector('{it}').getBoundingClientRect()" for it in (".children [aria-current]", ".browser .rows"))
+        assert browser.run(f"{row}.top >= {box}.top && {row}.bottom <= {box}.bottom")
+        browser.press("/", "Tab", "ArrowDown")
+        assert browser.text(":focus") == "n1566"
+        create(client, "/big/n1501")
+        browser.wait_text(".children a", "n1501")
+        assert browser.text(":focus") == "n1566"
+        browser.press(*["Tab"] * 5)
+        assert browser.run("document.activeElement.matches('.browser > .stack *')"), "the pager's buttons, and then the details"
+
+        browser.run("{ const send = fetch; fetch = (...all) => new Promise((go) => (window.held ??= []).push(() => go(send(...all)))); }")
+        browser.click(".children a", "n1570")
+        browser.wait_text(".browser > .stack", "Loading…")
+        assert "n1564" not in browser.text(".browser > .stack")
+
+        browser.open(url(server, "#search"))
+        for text, found in [("camelcase", "/big/n0010/CamelCase"), (" /big/n0012/ ", "/big/n0012"), (holders[3], holders[3])]:
+            browser.fill(".filter", text)
+            browser.wait_text("tbody tr:only-child", found)
+        assert_readable(browser, "search")
+    assert [row["path"] for row in api(server, "search", {"path": "/", "filter": "/big/n0010"})["rows"]] == [
+        "/big/n0010",
+        "/big/n0010/CamelCase",
+    ]
+    assert (
+        api(server, "watches", {"filter": "camelCASE"})["total"]
+        == api(server, "children", {"path": "/big/n0010", "filter": "CAMEL"})["total"]
+        == 1
+    )
+
+
+@pytest.mark.full
+def test_a_search_reaches_a_million_znodes(start_console):
+    server = start_console()
+    create_all(connect(server), [f"/p{parent}{rest}" for parent in range(100) for rest in ("", *(f"/n{n}" for n in range(10_000)))])
+    found = api(server, "search", {"path": "/", "filter": "N9999"})
+    assert (found["total"], found["isPartial"]) == (100, False)
+    assert api(server, "search", {"path": "/", "filter": "n"})["isPartial"]
+
+
+@pytest.mark.chromium
+def test_a_phone_shows_everything(browser, start_console):
+    server = start_console({"admin.console.write": "true"})
+    client, parent = connect(server), "/" + "service-discovery-" * 3
+    create(client, parent, json.dumps({"certificate": "A" * 2000}).encode())
+    owned = client.create(f"{parent}/{'f' * 32}__lock__", flags=3).path
+    client.ask_all(Op.EXISTS, [path_watch(owned, True)] * 3000)
+    with watched(browser, server):
+        browser.open(tree(server, parent))
+        browser.wait_text("pre.json", "certificate")
+        assert_readable(browser, "long-json")
+        browser.resize(390, 800)
+        browser.click("button", "Create child")
+        browser.wait_text("select")
+        assert browser.run("document.querySelector('select').clientWidth") >= 110, "the type of the child is cut off"
+        assert_readable(browser, "phone-create")
+        browser.press("Escape")
+        for selector, text, content, name in [
+            (".children a", "__lock__", "on this server", "phone-znode"),
+            ("dd a", hex(client.session), "Recursive", "phone-session"),
+            ("#nav a", "Sessions", hex(client.session), "phone-sessions"),
+            ("#nav a", "Watches", "1 in total", "phone-watches"),
+            ("#nav a", "Top", "requests/s", "phone-top"),
+            ("button", "1 min", "ip:127.0.0.1", "phone-clients"),
+            ("button", "Who does what", "exists", "phone-who"),
+        ]:
+            browser.click(selector, text)
+            browser.wait(f"main.textContent.includes({json.dumps(content)})")
+            assert_readable(browser, name)
+
+
+@pytest.mark.chromium
+def test_links_to_the_other_consoles(browser, new_ensemble):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "loopback")
+    ensemble[1].keys["admin.console.members"] = f"2={url(ensemble[2])},3={url(ensemble[3])}"
+    ensemble.start()
+    wait_for("the consoles know each other", lambda: sum(bool(it["console"]) for it in members_of(ensemble[1])) == 2)
+    client = connect(ensemble[2])
+    client.ask(Op.EXISTS, path_watch("/watched", True))
+    with watched(browser, *ensemble.members.values(), expected="net::ERR_|status of 503"):
+        browser.open(url(ensemble[1], f"#session?id={hex(client.session)}"))
+        browser.wait_text(".notice", "server 2 at")
+        shoot(browser, "remote-session")
+        browser.open(browser.wait("document.querySelector('.notice a')?.href"))
+        browser.wait_text("[aria-label=Watches] td", "/watched")
+
+        browser.open(url(ensemble[1]))
+        for identity in 2, 3:
+            browser.wait_text(f"[data-member='{identity}'] a", "console")
+        ensemble.kill(1)
+        browser.wait_text("h1", "No contact")
+        shoot(browser, "offline")
+        assert browser.run("[...document.querySelectorAll('.advice a')].map((node) => node.href)") == [url(ensemble[2]), url(ensemble[3])]

@@ -16,7 +16,7 @@ use zoo_core::wire::acl::Id;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::status::ConnectionStatus;
 use zoo_runtime::monitor::listings::TooLarge;
-use zoo_runtime::monitor::{Inspection, ListQuery, ListResult, Sight};
+use zoo_runtime::monitor::{Filter, Inspection, ListQuery, ListResult, Sight};
 use zoo_runtime::os::clock;
 use zoo_runtime::server::inspector::Unavailable;
 
@@ -67,7 +67,7 @@ pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) 
         move |row: &Row| (Reverse(weight(row)), row.session, row.connection.as_ref().map(|connection| connection.peer));
     list(context, ListQuery::Connections, move |mut result, inspection| {
         let mut rows = rows(&mut result, &inspection.version, has_logins)?;
-        rows.retain(|row| paging.filter.is_empty() || row.matches(&paging.filter));
+        rows.retain(|row| row.matches(&paging.filter));
         let mut page = paging.page(rows, |one, other| rank(one).cmp(&rank(other)), Row::to_json);
         page["hasLogins"] = has_logins.into();
         Ok(page)
@@ -85,7 +85,7 @@ pub(super) async fn session(context: &Context, peer: &Peer, request: &Request) -
     let page = context.inspect(TREE_ONLY, move |mut inspection| {
         let sight = reader.sight(inspection.has_current_acls, &inspection.version);
         let paths = inspection.version.ephemerals(id).map(|path| Name::of(&sight, path));
-        let paths = inspection.reservation.collect(paths.filter(|name| name.visible.contains(&paging.filter)))?;
+        let paths = inspection.reservation.collect(paths.filter(|name| paging.filter.matches(name.visible)))?;
         Ok(ok(&paging.page(paths, Ord::cmp, |name| json!({ "path": name.text() }))))
     });
     page.await?
@@ -172,7 +172,7 @@ async fn list_watches(context: &Context, wanted: ListQuery, reader: Reader, pagi
         let mut paths = BTreeMap::<Name<'_>, WatchCounts>::new();
         for (path, counts) in &result.paths {
             let name = Name::of(&sight, path);
-            if name.visible.contains(&paging.filter) {
+            if paging.filter.matches(name.visible) {
                 paths.entry(name).or_default().merge(counts);
             }
         }
@@ -249,13 +249,13 @@ fn rows(result: &mut ListResult, tree: &View, has_logins: bool) -> Result<Vec<Ro
 }
 
 impl Row {
-    fn matches(&self, text: &str) -> bool {
+    fn matches(&self, filter: &Filter) -> bool {
         // `top` names a client without a login as ip:ADDRESS.
-        let address = text.strip_prefix("ip:").and_then(|address| address.parse().ok());
-        self.session.to_string().contains(text)
-            || self.login.as_ref().is_some_and(|login| login.as_str().contains(text))
+        let address = filter.as_str().strip_prefix("ip:").and_then(|address| address.parse().ok());
+        filter.matches(&self.session.to_string())
+            || self.login.as_ref().is_some_and(|login| filter.matches(login.as_str()))
             || self.connection.as_ref().is_some_and(|connection| Some(connection.peer.ip()) == address)
-            || self.connection.as_ref().is_some_and(|connection| connection.peer.to_string().contains(text))
+            || self.connection.as_ref().is_some_and(|connection| filter.matches(&connection.peer.to_string()))
     }
 
     fn to_json(&self) -> Value {

@@ -14,7 +14,8 @@
 //! | `others` | the load and the clients of the other members |
 //! | `clients`, `paging` | sessions, connections and watches; pages of long lists |
 //! | `identity` | logs in and out |
-//! | `tree`, `edit` | read znodes and quotas; write through a client connection |
+//! | `reader`, `session` | read the tree, and write to it, with the user's rights |
+//! | `tree`, `edit`, `removal` | show znodes and quotas; change a znode; delete a subtree |
 
 mod clients;
 mod edit;
@@ -24,8 +25,11 @@ mod identity;
 mod others;
 mod overview;
 mod paging;
+mod reader;
+mod removal;
 mod reply;
 mod sampler;
+mod session;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -70,6 +74,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("znode") => tree::znode(context, peer, &request).await,
         Some("children") => tree::children(context, peer, &request).await,
         Some("search") => tree::search(context, peer, &request).await,
+        Some("subtree") => removal::count(context, peer, &request).await,
         Some("quotas") => tree::quotas(context, peer, &request).await,
         Some(_) => Err(Failure::new(StatusCode::NOT_FOUND, "NOT_FOUND", "The console has no such endpoint.")),
     };

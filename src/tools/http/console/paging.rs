@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 
 use serde_json::{Value, json};
+use zoo_runtime::monitor::Filter;
 
 use crate::http::exchange::{Request, parameter};
 
@@ -18,17 +19,23 @@ const PATH_BYTES_MAX: usize = 4096;
 
 /// The parameters `filter` and `offset` of a request.
 pub(super) struct Paging {
-    /// Only rows that contain this text are listed.
-    pub(super) filter: String,
+    /// Only rows that match it are listed.
+    pub(super) filter: Filter,
     offset: usize,
 }
 
 impl Paging {
     pub(super) fn of(request: &Request) -> Self {
+        let filter: String = parameter(request, "filter").unwrap_or_default().chars().take(FILTER_CHARS_MAX).collect();
         Self {
-            filter: parameter(request, "filter").unwrap_or_default().chars().take(FILTER_CHARS_MAX).collect(),
+            filter: Filter::new(&filter),
             offset: parameter(request, "offset").and_then(|offset| offset.parse().ok()).unwrap_or(0),
         }
+    }
+
+    /// Selects the page that has the row with this index.
+    pub(super) const fn turn_to(&mut self, index: usize) {
+        self.offset = index / PAGE_ROWS * PAGE_ROWS;
     }
 
     /// Returns the requested page of `rows`, which the caller must already have filtered. If the offset is beyond the

@@ -13,6 +13,12 @@ pub(super) fn ok(value: &Value) -> Response {
     json_text(StatusCode::OK, &value.to_string())
 }
 
+/// Checks the path of a znode.
+pub(super) fn valid_path(path: String) -> Result<String, Failure> {
+    zoo_core::wire::path::validate(&path).map_err(|problem| Failure::invalid(problem.to_string()))?;
+    Ok(path)
+}
+
 /// Reads a URL-encoded form of at most `bytes_max` bytes from the request body. The API uses forms because parsed JSON
 /// can take far more memory than its text.
 pub(super) async fn read_form(request: Request, bytes_max: usize) -> Result<Form, Failure> {

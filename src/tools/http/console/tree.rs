@@ -1,92 +1,43 @@
-//! Reads znodes and quotas for the tree browser.
-//!
-//! A worker thread reads an immutable version of the tree, so even a znode with millions of children costs the shards
-//! nothing. The permissions are those of `getData`, `getChildren` and `getACL` in `pipeline::read`.
-
-use std::iter;
-use std::time::Duration;
+//! Shows znodes and quotas in the tree browser.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
-use tokio::runtime::Handle;
-use tokio::time::sleep;
 use zoo_core::ids::SessionId;
-use zoo_core::pipeline::{acl, auth};
+use zoo_core::pipeline::acl;
+use zoo_core::tree::Znode;
 use zoo_core::tree::ephemeral_type::OwnerKind;
 use zoo_core::tree::quota::{StatsTrack, limits_path, stats_path};
-use zoo_core::tree::{View, Znode};
-use zoo_core::wire::acl::{Acl, Id, Perms};
-use zoo_core::wire::error_code::ErrorCode;
+use zoo_core::wire::acl::{Acl, Perms};
+use zoo_runtime::client::sequence_number;
 use zoo_runtime::monitor::Sight;
-use zoo_runtime::monitor::listings::Reservation;
-use zoo_runtime::os::clock;
 
-use super::clients::TREE_ONLY;
 use super::paging::{Paging, shortened};
-use super::reply::{Reply, ok};
+use super::reader::{Reader, read, scan};
+use super::reply::{Reply, ok, valid_path};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
 use crate::http::failure::Failure;
-use crate::http::tree_access;
+use crate::http::tree_access::authorize;
 
-/// The limits of a search. All other reads of the tree wait for it.
-const SEARCH_TIME_MAX: Duration = Duration::from_secs(2);
+/// A search ends after this many matches.
 const MATCHES_MAX: usize = 10_000;
 
-/// A view of the tree that is limited to what one user may read.
-struct Reader<'a> {
-    view: &'a View,
-    identities: &'a [Id<'static>],
-    options: &'a auth::Options,
-}
-
-impl<'a> Reader<'a> {
-    fn allows(&self, znode: &Znode, wanted: Perms) -> bool {
-        acl::check(self.view.acl(znode.acl_id()), wanted, self.identities, self.options).is_ok()
-    }
-
-    /// The znode, if the user has one of the `wanted` permissions on it.
-    fn find(&self, path: &str, wanted: Perms) -> Result<&'a Znode, ErrorCode> {
-        let znode = self.view.znode(path).ok_or(ErrorCode::NO_NODE)?;
-        if self.allows(znode, wanted) { Ok(znode) } else { Err(ErrorCode::NO_AUTH) }
-    }
-}
-
-async fn read(
-    context: &Context,
-    peer: &Peer,
-    request: &Request,
-    render: impl FnOnce(&Reader<'_>, &mut Reservation) -> Result<Value, Failure> + Send + 'static,
-) -> Reply {
-    let (identities, options) = (tree_access::authorize(context, peer, request)?, context.options.clients.auth.clone());
-    let reply = context.inspect(TREE_ONLY, move |mut inspection| {
-        if !inspection.has_current_acls {
-            return Err(Failure::not_serving());
-        }
-        let reader = Reader { view: &inspection.version, identities: &identities, options: &options };
-        Ok(ok(&render(&reader, &mut inspection.reservation)?))
-    });
-    reply.await?
-}
-
 fn path_of(request: &Request) -> Result<String, Failure> {
-    let path = parameter(request, "path").unwrap_or_default();
-    zoo_core::wire::path::validate(&path).map_err(|problem| Failure::invalid(problem.to_string()))?;
-    Ok(path.into_owned())
+    valid_path(parameter(request, "path").unwrap_or_default().into_owned())
 }
 
 /// Handles `GET znode?path=`. Returns the znode's stat and ACL. If the user has read permission, it also returns the
 /// data in Base64.
 pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let path = path_of(request)?;
-    read(context, peer, request, move |reader, _| {
+    read(context, authorize(context, peer, request)?, move |reader, _| {
         let znode = reader.find(&path, Perms::READ | Perms::ADMIN)?;
         let (may_read, may_admin) = (reader.allows(znode, Perms::READ), reader.allows(znode, Perms::ADMIN));
         let entry = reader.view.acl(znode.acl_id());
         let acl = if may_admin { entry.list.borrowed() } else { acl::masked(entry) };
         let acl_entry = |acl: Acl<'_>| json!({ "scheme": acl.id.scheme, "id": acl.id.id, "perms": acl.perms.0 });
-        Ok(json!({
+        Ok(ok(&json!({
             "path": path,
             "kind": kind(znode),
             "ttlMs": znode.ttl_ms(),
@@ -99,51 +50,50 @@ pub(super) async fn znode(context: &Context, peer: &Peer, request: &Request) -> 
                 "create": reader.allows(znode, Perms::CREATE),
                 "admin": may_admin,
             },
-        }))
+        })))
     })
     .await
 }
 
-/// `GET children?path=&filter=&offset=`: one page of the children, sorted by name.
+/// `GET children?path=&filter=&offset=&around=`: one page of the children. With `around`, it is the page of the child with
+/// that path. Sequential children come last, in the order of their numbers, as in a lock or a queue.
 pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) -> Reply {
-    let (path, paging) = (path_of(request)?, Paging::of(request));
-    read(context, peer, request, move |reader, reservation| {
-        let names = reader.find(&path, Perms::READ)?.children().filter(|name| name.contains(&paging.filter));
-        let row = |name: &&str| {
+    let (path, mut paging) = (path_of(request)?, Paging::of(request));
+    let around = parameter(request, "around").map(String::from);
+    read(context, authorize(context, peer, request)?, move |reader, reservation| {
+        let paths = reader.find(&path, Perms::READ)?.child_paths().filter(|path| paging.filter.matches_znode(path));
+        let keys = reservation.collect(paths.map(|path| (sequence_number(path), path)))?;
+        if let Some(around) = &around {
+            let own = (sequence_number(around), around.as_str());
+            paging.turn_to(keys.iter().filter(|key| **key < own).count());
+        }
+        let row = |(_, path): &(_, &str)| {
             // Show a child's details only if the user may read that child. `exists` requires the same permission.
-            let child = reader.find(&format!("{}/{name}", path.trim_end_matches('/')), Perms::READ).ok();
-            json!({ "name": shortened(name), "kind": child.map(kind), "children": child.map(Znode::num_children) })
+            let (name, child) = (path.rsplit('/').next().map(shortened), reader.find(path, Perms::READ).ok());
+            json!({ "name": name, "kind": child.map(kind), "children": child.map(Znode::num_children) })
         };
-        Ok(paging.page(reservation.collect(names)?, Ord::cmp, row))
+        Ok(ok(&paging.page(keys, Ord::cmp, row)))
     })
     .await
 }
 
-/// `GET search?path=&filter=&offset=`: the znodes below `path` whose names contain the filter. It finds those that the
-/// user could reach by listing children.
+/// `GET search?path=&filter=&offset=`: the znodes at or below `path` that match the filter. It finds those that the user
+/// could reach by listing children. If the filter is the path of a readable znode, that one comes first.
 pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let (path, paging) = (path_of(request)?, Paging::of(request));
-    let (turn, runtime) = (context.console.searches.clone().lock_owned().await, Handle::current());
-    read(context, peer, request, move |reader, reservation| {
-        let (mut open, begun) = (vec![reader.find(&path, Perms::READ)?.child_paths()], clock::now());
-        let below = iter::from_fn(|| {
-            let path = loop {
-                match open.last_mut()?.next() {
-                    Some(path) => break path,
-                    None => drop(open.pop()),
-                }
-            };
-            open.extend(reader.find(path, Perms::READ).map(Znode::child_paths));
-            Some(path)
-        });
-        let in_time = below.take_while(|_| clock::now().since(begun) < SEARCH_TIME_MAX);
-        let is_match = |path: &&str| path.rsplit('/').next().is_some_and(|name| name.contains(&paging.filter));
-        let paths = reservation.collect(in_time.filter(is_match).take(MATCHES_MAX));
-        let pause = clock::now().since(begun) * 2;
-        runtime.spawn(async move { (sleep(pause).await, drop(turn)) });
-        let mut page = paging.page(paths?, Ord::cmp, |path: &&str| json!({ "path": shortened(path) }));
-        page["isPartial"] = (!open.is_empty()).into();
-        Ok(page)
+    let pasted = parameter(request, "filter").unwrap_or_default().trim().trim_end_matches('/').to_owned();
+    scan(context, authorize(context, peer, request)?, move |reader, reservation| {
+        let (top, mut is_partial) = (reader.find(&path, Perms::READ)?, true);
+        let exact =
+            valid_path(pasted).ok().and_then(|path| reader.find(&path, Perms::READ).ok()).map(|it| &**it.path());
+        let paths = reader.subtree_in_time(top).inspect(|znode| is_partial = !std::ptr::eq(*znode, top));
+        let paths =
+            paths.map(|it| &**it.path()).filter(|path| paging.filter.matches_znode(path) && Some(*path) != exact);
+        let paths = reservation.collect(exact.into_iter().chain(paths.take(MATCHES_MAX)))?;
+        let order = |one: &&str, other: &&str| (Some(*one) != exact, one).cmp(&(Some(*other) != exact, other));
+        let mut page = paging.page(paths, order, |path| json!({ "path": shortened(path) }));
+        page["isPartial"] = is_partial.into();
+        Ok(ok(&page))
     })
     .await
 }
@@ -152,14 +102,14 @@ pub(super) async fn search(context: &Context, peer: &Peer, request: &Request) ->
 /// its limit comes first.
 pub(super) async fn quotas(context: &Context, peer: &Peer, request: &Request) -> Reply {
     let paging = Paging::of(request);
-    read(context, peer, request, move |reader, reservation| {
+    read(context, authorize(context, peer, request)?, move |reader, reservation| {
         let sight = Sight { view: Some(reader.view), identities: reader.identities, options: reader.options };
         let paths =
-            reader.view.quotas().filter(|path| path.contains(&paging.filter) && sight.visible_part(path) == *path);
+            reader.view.quotas().filter(|path| paging.filter.matches(path) && sight.visible_part(path) == *path);
         let quotas = reservation.collect(paths.filter_map(|path| Quota::read(reader, path)))?;
         let order =
             |one: &Quota<'_>, other: &Quota<'_>| other.fill().total_cmp(&one.fill()).then(one.path.cmp(other.path));
-        Ok(paging.page(quotas, order, Quota::to_json))
+        Ok(ok(&paging.page(quotas, order, Quota::to_json)))
     })
     .await
 }

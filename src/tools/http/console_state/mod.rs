@@ -38,8 +38,8 @@ pub(super) struct ConsoleState {
     pub(super) list_queries: Arc<Queue<()>>,
     /// Makes the requests to the other members run one at a time.
     pub(super) other_queries: Arc<Queue<()>>,
-    /// Makes searches run one at a time, with pauses for the other reads of the tree.
-    pub(super) searches: Arc<Queue<()>>,
+    /// Makes searches and counts of subtrees run one at a time, with pauses.
+    pub(super) scans: Arc<Queue<()>>,
     /// Makes edits run one at a time, which bounds their memory use and the number of sessions that they open.
     pub(super) edits: Arc<Queue<()>>,
 }

@@ -11,7 +11,7 @@ const RANGE_MS = { live: 60_000, minutes: 300_000, hour: 3_600_000 };
  */
 const TOKEN = "login";
 
-/** Sends a request. Throws an error with the server's `code` and `message`. */
+/** Sends a request. Throws an error with the server's `status`, `code` and `message`. */
 async function call(url, method, body, timeout = REQUEST_TIMEOUT_MS) {
   const token = sessionStorage.getItem(TOKEN);
   const headers = { "X-Zoo-Console": "1", ...(token && { "X-Zoo-Login": token }) };
@@ -23,7 +23,7 @@ async function call(url, method, body, timeout = REQUEST_TIMEOUT_MS) {
     throw Object.assign(new Error("This server does not answer."), { code: "OFFLINE" });
   }
   if (answer.code === "LOGIN_EXPIRED") sessionStorage.removeItem(TOKEN);
-  if (!response.ok || answer.error) throw Object.assign(new Error(answer.message ?? answer.error), { code: answer.code });
+  if (!response.ok || answer.error) throw Object.assign(new Error(answer.message ?? answer.error), { status: response.status, code: answer.code });
   return answer;
 }
 
@@ -32,8 +32,11 @@ const api = (name, parameters, { timeout } = {}) => call(`console/api/${name}?${
 
 const post = (name, fields) => call(`console/api/${name}`, "POST", new URLSearchParams(fields ?? {}));
 
-/** Runs an admin command. */
+/** Runs an admin command that only reads. */
 const command = (name, query) => call(`commands/${name}?${new URLSearchParams(query)}`, "GET");
+
+/** Who the user is, and how the user can log in. An expired login is dropped. */
+const identity = () => api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
 
 const model = {
   /** The last overview, and the error of the last poll if it failed. */

@@ -12,7 +12,8 @@ function listView(title, note, list) {
 function sessionsView() {
   let sort = "requests";
   const sortable = (title, key) => ({
-    title: button(title, () => ((sort = key), list.restart()), "sort"),
+    title,
+    sort: () => ((sort = key), list.restart()),
     sorted: sort === key,
     isNumber: true,
     cell: (row) => orBlank(row[key]),
@@ -45,17 +46,19 @@ const watchTable = (rows) => table("Watches", [
     ({ title, isNumber: true, cell: (row) => orBlank(row[key]) })),
 ], rows);
 
-/** Tells where a session's client is. */
-async function whereIs(id) {
-  const { address, member, silent } = await api("owner", { id });
+/** Tells where a session's client is, from the answer of the endpoint `owner`. */
+function whereIs({ address, member, silent }) {
   if (address) return `${address}, on ${model.state?.server.isStandalone || member == null ? "this server" : `server ${member}`}`;
   return silent.length ? `not connected, or on server ${silent.join(" or ")}, which this server cannot ask` : "not connected";
 }
 
+/** The other members that may have a session's connection. */
+const otherHosts = ({ member, silent }) => [member, ...silent].map(memberOf).filter((found) => found && !found.isSelf);
+
 function sessionView() {
-  let id = null;
-  const [title, client] = [h("span.code"), h("p.muted")];
-  const owner = loader(() => whereIs(id), (text, error) => patch(client, `Client: ${text ?? error.message}`));
+  let [id, owner, failure] = [null, null, null];
+  const [title, client, remote] = [h("span.code"), h("p.muted"), h("p.notice")];
+  const { reload, refresh } = loader(() => api("owner", { id }), (loaded, error) => (([owner, failure] = [loaded, error]), render()));
   const ephemerals = pagedList({
     label: "Filter ephemerals",
     load: (page) => api("session", { ...page, id }),
@@ -70,14 +73,22 @@ function sessionView() {
   });
   const element = h("div.stack", null,
     h("div.heading", null, h("h2", null, "Session ", title), h("a", { href: link("sessions") }, "All sessions")), client,
-    card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, watches.element));
-  function open(parameters) {
-    id = title.textContent = parameters.get("id");
-    [ephemerals, watches].forEach((list) => list.restart());
-    patch(client);
-    owner.reload();
+    card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, remote, watches.element));
+
+  function render() {
+    const hosts = owner ? otherHosts(owner) : [];
+    patch(client, (owner || failure) && `Client: ${failure?.message ?? whereIs(owner)}`);
+    patch(remote, hosts.length > 0 && ["Only the server of its client knows its watches. See ", consoleList(hosts, link("session", { id })), "."]);
+    watches.element.hidden = hosts.length > 0;
   }
-  return { element, open, update: () => [ephemerals, watches, owner].forEach((list) => list.refresh()) };
+
+  function open(parameters) {
+    [id, owner, failure] = [parameters.get("id"), null, null];
+    title.textContent = id;
+    [ephemerals, watches].forEach((list) => list.reset());
+    reload();
+  }
+  return { element, open, update: () => (render(), refresh(), [ephemerals, watches].forEach((list) => list.refresh())) };
 }
 
 const watchesView = () =>

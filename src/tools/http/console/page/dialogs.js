@@ -1,35 +1,69 @@
 
-// The dialogs of the tree browser: logging in and editing.
+// The dialogs: logging in and editing.
 
 const field = (label, control, hint) => h("label.field", null, h("span", null, label), control, hint && h("small", null, hint));
 
 const select = (name, options) => h("select", { name }, options.map(([value, text]) => h("option", { value }, text)));
 
-/** Shows a modal form. It closes when `submit(fields)` succeeds, and otherwise shows the error. Without an `action`, it only informs. */
-function openDialog({ title, action, isDangerous, content, submit }) {
-  const problem = h("p.problem", { role: "alert" });
+/** The dialogs with unsaved text that the Escape key has closed. Each maps its `draft` to a function that shows it again. */
+const drafts = new Map();
+
+/**
+ * Shows a modal form. It closes when `submit(fields, dialog)` succeeds, and otherwise shows the error. Without an `action`,
+ * it only informs. `prepare()` runs when it opens. With a `draft`, only Cancel discards what the user has typed.
+ */
+function openDialog({ title, action, isDangerous, content, prepare, submit, draft }) {
+  if (drafts.has(draft)) return drafts.get(draft)();
+  const [problem, reminder] = [h("div.problem", { role: "alert" }), h("p.notice")];
   const confirm = action && h("button", { type: "submit", class: isDangerous ? "danger" : "primary" }, action);
-  let isBusy = false;
-  async function onsubmit(event) {
-    event.preventDefault();
-    if (isBusy) return;
-    isBusy = true;
-    try {
-      await submit(Object.fromEntries(new FormData(event.target)));
-      dialog.close();
-    } catch (error) {
-      problem.textContent = error.message;
-    }
-    isBusy = false;
+  let [isEdited, hadLogin] = [false, Boolean(sessionStorage.getItem(TOKEN))];
+
+  async function attempt(work) {
+    if (confirm.ariaDisabled) return;
+    confirm.ariaDisabled = "true";
+    patch(problem);
+    await work().catch(explain);
+    confirm.ariaDisabled = null;
   }
-  const dialog = h("dialog", { "aria-labelledby": "dialog-title", onclose: () => dialog.remove() },
-    h("form", { onsubmit }, h("h2", { id: "dialog-title" }, title), content, problem,
+
+  function explain(error) {
+    const isDenied = [401, 403].includes(error.status) && error.code !== "LOGIN_FAILED";
+    const hasExpired = isDenied && hadLogin && !sessionStorage.getItem(TOKEN);
+    const logIn = () => attempt(async () => loginDialog((await identity()).schemes, loggedIn));
+    patch(problem, h("p", null, hasExpired ? "Your login has expired." : error.message), isDenied && button("Log in", logIn));
+  }
+
+  function loggedIn() {
+    hadLogin = true;
+    if (prepare) attempt(prepare);
+  }
+
+  function onsubmit(event) {
+    event.preventDefault();
+    attempt(() => submit(Object.fromEntries(new FormData(event.target)), dialog).then(() => dialog.close()));
+  }
+
+  function show() {
+    drafts.delete(draft);
+    document.body.append(dialog);
+    dialog.showModal();
+  }
+
+  function oncancel() {
+    if (!draft || !isEdited) return;
+    patch(reminder, "This is the text that you have not saved. Cancel discards it.");
+    drafts.set(draft, show);
+  }
+
+  const dialog = h("dialog", { "aria-label": title, oncancel, onclose: () => dialog.open || dialog.remove() },
+    h("form", { onsubmit, oninput: () => (isEdited = true) }, h("h2", null, title), content, reminder, problem,
       h("footer", null, button(action ? "Cancel" : "Close", () => dialog.close()), confirm)));
-  document.body.append(dialog);
-  dialog.showModal();
+  show();
+  if (prepare) attempt(prepare);
 }
 
 function loginDialog(schemes, done) {
+  if (!schemes.length) throw new Error("This server accepts no login with a password.");
   const names = { digest: "digest (as with addauth)", sasl: "SASL DIGEST-MD5" };
   openDialog({
     title: "Log in",
@@ -94,8 +128,33 @@ const parentPath = (path) => path.slice(0, path.lastIndexOf("/")) || "/";
 
 const subject = (znode, note) => h("p.muted", null, h("span.code", null, znode.path), note && ` · ${note}`);
 
-// Each dialog sends the czxid and the version that were shown when it opened. After a successful change, it calls
-// `done(path)` to show the znode at `path`.
+/**
+ * Changes a znode only if it is still as the user has seen it. After a conflict, `element` shows `describe(znode)` of the
+ * newer one, and the next `save(op, fields, acl)` applies to that.
+ */
+function unlessChanged(seen, describe) {
+  const element = h("div.field");
+  async function save(op, fields, acl) {
+    const { czxid, version, aversion } = seen.stat;
+    try {
+      await edit(op, seen.path, { czxid, version: op === "acl" ? aversion : version, ...fields }, acl);
+    } catch (error) {
+      if (error.code !== "BADVERSION") throw error;
+      seen = await api("znode", { path: seen.path });
+      patch(element, h("span", null, "The znode now has"), h("pre.data.text", { tabindex: 0 }, describe(seen)));
+      throw new Error(`${error.message} If you confirm again, you ${op === "delete" ? "delete" : "overwrite"} what it has now.`);
+    }
+  }
+  return { element, save };
+}
+
+function dataText(znode) {
+  const bytes = fromBase64(znode.data ?? "");
+  if (!znode.may.read) return "(data that you may not read)";
+  return bytes.length ? toText(bytes) ?? toHex(bytes) : "(no data)";
+}
+
+// After a successful change, each dialog calls `done(path)` to show the znode at `path`.
 
 function createDialog(parent, done) {
   const data = dataEditor(new Uint8Array());
@@ -104,6 +163,7 @@ function createDialog(parent, done) {
   openDialog({
     title: "Create a child",
     action: "Create",
+    draft: `create ${parent.path}`,
     content: [
       subject(parent),
       h("div.pair", null,
@@ -117,39 +177,72 @@ function createDialog(parent, done) {
 }
 
 function dataDialog(znode, done) {
-  const [{ czxid, version }, bytes] = [znode.stat, fromBase64(znode.data ?? "")];
+  const [change, bytes] = [unlessChanged(znode, dataText), fromBase64(znode.data ?? "")];
   const data = dataEditor(bytes);
   let warnedOf = null;
   openDialog({
     title: "Edit data",
     action: "Save",
-    content: [subject(znode, `saved only if its version is still ${version}`), data.element],
+    draft: `set ${znode.path}`,
+    content: [subject(znode, "saved only if no other client has changed it"), data.element, change.element],
     async submit() {
       if (isJson(toText(bytes)) && !isJson(data.text()) && warnedOf !== data.base64()) {
         warnedOf = data.base64();
         throw new Error("The data was valid JSON, and now it is not. Correct it, or press Save again to store it as it is.");
       }
-      await edit("set", znode.path, { czxid, version, data: data.base64() });
+      await change.save("set", { data: data.base64() });
       done(znode.path);
     },
   });
 }
 
 function aclDialog(znode, done) {
+  const change = unlessChanged(znode, ({ acl }) => aclText(acl));
   openDialog({
     title: "Edit ACL",
     action: "Save",
-    content: [subject(znode, "keep the permission a for yourself, or you cannot undo the change"), aclEditor(aclText(znode.acl))],
-    submit: ({ acl }) => edit("acl", znode.path, { czxid: znode.stat.czxid, version: znode.stat.aversion }, acl).then(() => done(znode.path)),
+    draft: `acl ${znode.path}`,
+    content: [subject(znode, "keep the permission a for yourself, or you cannot undo the change"), aclEditor(aclText(znode.acl)), change.element],
+    submit: ({ acl }) => change.save("acl", {}, acl).then(() => done(znode.path)),
   });
 }
 
 function deleteDialog(znode, done) {
+  const change = unlessChanged(znode, dataText);
   openDialog({
     title: "Delete this znode?",
     action: "Delete",
     isDangerous: true,
-    content: [subject(znode), h("p", null, "Its data is lost, and the clients that watch it are notified. This cannot be undone.")],
-    submit: () => edit("delete", znode.path, { czxid: znode.stat.czxid, version: znode.stat.version }).then(() => done(parentPath(znode.path))),
+    content: [subject(znode), h("p", null, "Its data is lost, and the clients that watch it are notified. This cannot be undone."), change.element],
+    submit: () => change.save("delete").then(() => done(parentPath(znode.path))),
   });
+}
+
+/** Counts a subtree, and then deletes the counted znodes in batches. It needs only the `path` of `top`. */
+function subtreeDialog(top, done) {
+  const [{ path }, extent, progress] = [top, h("p", { role: "status" }), h("p", { role: "status" })];
+  let [counted, deleted] = [null, 0];
+  async function recount() {
+    counted = null;
+    patch(extent, "Counting…");
+    counted = await api("subtree", { path }).finally(() => patch(extent));
+    const ephemerals = counted.ephemerals > 0 && `, including ${plural(counted.ephemerals, "ephemeral znode")}`;
+    patch(extent, "This deletes ", h("b", null, plural(counted.znodes, "znode")), ephemerals, ". The clients that watch them are notified. This cannot be undone.");
+  }
+  async function submit(_, dialog) {
+    try {
+      if (!counted) throw new Error("The znodes were not counted. Check their number, and confirm again.");
+      while (dialog.open) {
+        const batch = await edit("deleteall", path, { zxid: counted.zxid });
+        if (batch.isDone) return done(parentPath(path));
+        deleted += batch.deleted;
+        patch(progress, `At least ${plural(deleted, "znode")} are deleted. Cancel keeps the rest.`);
+      }
+    } catch (error) {
+      // The number is out of date now. If the count fails too, its error is the more recent one.
+      await recount();
+      throw error;
+    }
+  }
+  openDialog({ title: "Delete this znode and all below it?", action: "Delete", isDangerous: true, content: [subject(top), extent, progress], prepare: recount, submit });
 }

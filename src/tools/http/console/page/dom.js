@@ -29,8 +29,14 @@ const svg = (tag, attributes, ...children) => fill(document.createElementNS(SVG,
 /** Makes `children` the content of `parent`. Reuses the existing nodes, so that focus, selection and scrolling survive. */
 function patch(parent, ...children) {
   const wanted = [...fill(document.createDocumentFragment(), null, children).childNodes];
+  const focused = parent.contains(document.activeElement) && keyOf(document.activeElement);
   patchChildren(parent, wanted);
+  if (!focused || keyOf(document.activeElement) === focused) return;
+  [...parent.querySelectorAll("[data-key], [href]")].find((node) => keyOf(node) === focused)?.focus({ preventScroll: true });
 }
+
+/** What a link or a button stands for. If rows come and go, the focus follows this key and not the position. */
+const keyOf = (element) => element.dataset.key ?? element.getAttribute("href");
 
 function patchChildren(parent, wanted) {
   const existing = [...parent.childNodes];
@@ -90,12 +96,16 @@ const meter = (share, level) =>
 
 const empty = (...content) => h("div.empty", null, content);
 
-/** A table. Each column has a `title`, a function `cell` of the row, and optionally `isNumber` and `sorted`. */
+/**
+ * A table. Each column has a `title`, a function `cell` of the row, and optionally `isNumber`. A column that can be sorted
+ * has the function `sort` and the flag `sorted`. On a narrow screen, each cell shows its title.
+ */
 function table(label, columns, rows) {
   const align = (column) => column.isNumber && "number";
-  const head = columns.map((column) =>
-    h("th", { scope: "col", class: align(column), "aria-sort": column.sorted && "descending" }, column.title));
-  const body = rows.map((row) => h("tr", null, columns.map((column) => h("td", { class: align(column) }, column.cell(row) ?? "–"))));
+  const head = columns.map((column) => h("th", { scope: "col", class: align(column), "aria-sort": column.sorted && "descending" },
+    column.sort ? button(column.title, column.sort, "sort") : column.title));
+  const body = rows.map((row) => h("tr", null, columns.map((column) =>
+    h("td", { class: align(column), "data-title": columns.length > 1 && column.title }, column.cell(row) ?? "–"))));
   return h("div.scroll", { role: "region", "aria-label": label, tabindex: 0 },
     h("table", null, h("thead", null, h("tr", null, head)), h("tbody", null, body)));
 }
@@ -103,4 +113,10 @@ function table(label, columns, rows) {
 /** The address of a view, as in `#tree?path=%2Fapp`. */
 const link = (view, parameters) => `#${view}${parameters ? `?${new URLSearchParams(parameters)}` : ""}`;
 
-const pathLink = (path) => h("a.code", { href: link("tree", { path }) }, path);
+/** A znode's name or path. A sequence number stands out, and stays on one line. */
+function znodeName(name) {
+  const [start, number] = name.split(/(\d{10})$/);
+  return h("span.code.name", null, start, number && h("b", null, number));
+}
+
+const pathLink = (path) => h("a", { href: link("tree", { path }) }, znodeName(path));

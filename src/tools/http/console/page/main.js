@@ -24,10 +24,10 @@ function currentVerdict() {
   const { state, failure } = model;
   if (!failure) return state.verdict;
   const isStarting = failure.code === "STARTING";
-  const others = state?.members.filter((member) => !member.isSelf).map((member) => member.host) ?? [];
+  const others = state?.members.filter((member) => !member.isSelf) ?? [];
   const advice = [
     failure.code === "OFFLINE" ? "Check that the server is running, and your own network." : "Check the server's log.",
-    others.length > 0 && `The ensemble may still be serving. Open the console of another server: ${[...new Set(others)].join(", ")}.`,
+    others.length > 0 && ["The ensemble may still be serving. Open the console of ", consoleList(others), "."],
   ];
   return {
     // A server that gives a reason is known to accept no writes. Without contact, the browser's network may be at fault.

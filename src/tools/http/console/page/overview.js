@@ -27,6 +27,15 @@ function knowsMemberAddresses() {
   return plain(location.hostname) === plain(members.find((member) => member.isSelf).host) && Number(location.port || (location.protocol === "https:" ? 443 : 80)) === adminPort;
 }
 
+const memberOf = (id) => model.state?.members.find((member) => member.id === String(id));
+
+/** A link to a view in the console of another member, whose address must be known. */
+const consoleLink = (member, view, ...content) => h("a", { href: member.console.replace("http:", location.protocol) + view }, content);
+
+/** Names other members, and where to find their consoles. */
+const consoleList = (members, view = "") => members.map((member, index) =>
+  [index > 0 && ", or ", `server ${member.id} at `, member.console ? consoleLink(member, view, new URL(member.console).host) : member.host]);
+
 function memberCard(member) {
   const { report, level } = member;
   const role = report.trust === "diverged" ? "Diverged" : ROLES[report.role];
@@ -58,7 +67,7 @@ function memberCard(member) {
     h("p.where", null, h("span.code", null, member.host),
       member.isSelf && h("span.tag", null, "this server"),
       !member.isVoter && !model.state.server.isStandalone && report.role !== "observer" && h("span.tag", null, "no vote"),
-      member.console && knowsMemberAddresses() && h("a", { href: member.console.replace("http:", location.protocol), "aria-label": `Console of server ${member.id}` }, "console", icon("external"))),
+      member.console && knowsMemberAddresses() && consoleLink(member, "", "console", h("span.unseen", null, ` of server ${member.id}`), icon("external"))),
     facts(pairs),
     disk && h("div.disk", null,
       h("span", null, "Disk"), h("span", null, `${size(disk.free)} free of ${size(disk.total)}`),

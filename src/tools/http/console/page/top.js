@@ -22,25 +22,26 @@ function limitDialog(title, client, change, note) {
   });
 }
 
+const rowButton = (label, key, onclick) => h("button", { type: "button", "data-key": `${label} ${key}`, onclick }, label);
+
 const limitButton = ({ client }) =>
-  button("Limit…", () => limitDialog("Limit this client", client, "--requests 1k", "Its requests wait, and none is rejected. Choose a rate per second, or use --bytes 2M."));
+  rowButton("Limit…", client, () => limitDialog("Limit this client", client, "--requests 1k", "Its requests wait, and none is rejected. Choose a rate per second, or use --bytes 2M."));
 
 const removeButton = ({ client }) =>
-  button("Remove…", () => limitDialog("Remove this limit", client, "--remove", "A limit from zoo.cfg returns when the member restarts."));
+  rowButton("Remove…", client, () => limitDialog("Remove this limit", client, "--remove", "A limit from zoo.cfg returns when the member restarts."));
 
 function topView() {
   let [top, failure, user, sort, seconds, ranking] = [null, null, null, "requests", 10, "Clients"];
   const element = h("div.stack", null, empty("Loading…"));
   const { reload, refresh } = loader(async () => {
-    user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : null));
+    user = await identity().catch(() => null);
     return command("top", { seconds, ensemble: true });
   }, (loaded, error) => (([top, failure] = [loaded, error]), render()));
 
-  const memberOf = (id) => model.state?.members.find((member) => member.id === String(id));
   const isHere = (id) => id == null || memberOf(id)?.isSelf;
-  const serverLink = (id) => (!isHere(id) && memberOf(id)?.console ? h("a", { href: memberOf(id).console + link("top") }, String(id)) : String(id));
+  const serverLink = (id) => (!isHere(id) && memberOf(id)?.console ? consoleLink(memberOf(id), link("top"), String(id)) : String(id));
   const servers = (ids) => ids.map((id, index) => [index > 0 && ", ", serverLink(id)]);
-  const pathCell = ({ path }) => path && h("a.code.wrap", { href: link("tree", { path: path.replace(/\/\*$/, "") || "/" }) }, path);
+  const pathCell = ({ path }) => path && h("a", { href: link("tree", { path: path.replace(/\/\*$/, "") || "/" }) }, znodeName(path));
   const [CLIENT, OPERATION, PATH] = [
     { title: "Client", cell: (row) => h("span.code", { class: row.client.length > 40 && "wrap" }, row.client) },
     { title: "Operation", cell: (row) => row.operation },
@@ -49,9 +50,9 @@ function topView() {
   const clientTable = (rows) =>
     loadTable([CLIENT], rows, [top.servers.length > 0 && { title: "Servers", cell: (row) => servers(row.servers) }, { title: "Action", cell: limitButton }].filter(Boolean));
 
-  /** The columns in `last` follow the figures, which a narrow screen would otherwise hide. */
+  /** The columns in `last` follow the figures. */
   function loadTable(columns, rows, last = []) {
-    const measure = (name, key, format) => ({ title: button(name, () => ((sort = key), render()), "sort"), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
+    const measure = (title, key, format) => ({ title, sort: () => ((sort = key), render()), sorted: sort === key, isNumber: true, cell: (row) => format(row[key]) });
     const share = { title: "Share", cell: (row) => h("div.usage", null, `${Math.round((100 * row[sort]) / top.total[sort])} %`, meter(row[sort] / top.total[sort])) };
     const heaviest = rows.filter((row) => row[sort] > top.total[sort] * SHARE_MIN).sort((one, other) => other[sort] - one[sort]).slice(0, 10);
     const all = [...columns, measure("Requests/s", "requests", compact), measure("Bytes/s", "bytes", size), measure("Events/s", "events", compact), share, ...last];

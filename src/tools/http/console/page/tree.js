@@ -15,7 +15,7 @@ function childList(parent, selected, rows) {
   return h("ul.children", null, rows.map(({ name, kind, children }) => {
     const path = childPath(parent, name);
     return h("li", null, h("a", { href: link("tree", { path }), "aria-current": path === selected && "true" },
-      h("span.code", null, name),
+      znodeName(name),
       kind == null && h("span.muted", { role: "img", "aria-label": "no read permission", title: "No read permission" }, icon("lock")),
       kind && kind !== "persistent" && h("span.tag", null, kind),
       children > 0 && h("small", null, count(children), h("span.unseen", null, " children"), icon("next"))));
@@ -112,17 +112,18 @@ function treeView() {
   const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, h("a", { href: link("search") }, "Find by name"), account)), h("div.browser", null, sidebar, details), quotas.element);
 
   const { reload, refresh } = loader(async () => {
-    user = await api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
+    user = await identity();
     const loaded = await api("znode", { path });
-    return { ...loaded, client: loaded.kind === "ephemeral" ? await whereIs(loaded.stat.ephemeralOwner).catch((error) => error.message) : null };
+    return { ...loaded, client: loaded.kind === "ephemeral" ? await api("owner", { id: loaded.stat.ephemeralOwner }).then(whereIs, (error) => error.message) : null };
   }, (loaded, error) => {
     const isUnchanged = loaded && JSON.stringify(loaded) === JSON.stringify(znode);
+    const isNew = !znode && !failure;
     [znode, failure] = [loaded, error];
     const parent = znode?.stat.numChildren || path === "/" ? path : parentPath(path);
     sidebar.hidden = Boolean(error) && !["NOAUTH", "NONODE"].includes(error.code);
-    if (!sidebar.hidden && parent !== listed) {
-      [listed, children.filter.value] = [parent, ""];
-      children.restart();
+    if (!sidebar.hidden && (isNew || parent !== listed)) {
+      if (parent !== listed) [listed, children.filter.value] = [parent, ""];
+      children.restart(parent === path ? null : path);
     } else if (!sidebar.hidden && !isUnchanged) children.reload();
     if (sidebar.hidden) quotas.element.hidden = true;
     else if (!isUnchanged) quotas.reload();
@@ -147,6 +148,7 @@ function treeView() {
     // Ignore a failed request, because the login expires by itself.
     await post("logout").catch(() => {});
     sessionStorage.removeItem(TOKEN);
+    drafts.clear();
     identityChanged();
   }
 
@@ -158,24 +160,27 @@ function treeView() {
 
   function render() {
     patch(listTitle, "In ", h("span.code", null, listed));
+    const shown = znode ?? { path };
+    const action = (label, isAllowed, dialog, kind) => user?.mayWrite && isAllowed && button(label, () => dialog(shown, show), kind);
     if (failure) {
       const needsLogin = ["NOAUTH", "LOGIN_REQUIRED"].includes(failure.code);
       const message = { NOAUTH: "The ACL does not let you see this znode.", NONODE: "This znode does not exist." }[failure.code] ?? failure.message;
-      return patch(details, h("section.card", null, h("div.empty", { role: "status" }, failure.code !== "NONODE" && icon("lock"), h("p", null, message), needsLogin && logIn("primary"))));
+      return patch(details, h("section.card", null, h("div.empty", { role: "status" }, failure.code !== "NONODE" && icon("lock"), h("p", null, message),
+        // The parent's ACL decides about a deletion.
+        h("div.actions", null, needsLogin && logIn("primary"), action("Delete", failure.code === "NOAUTH" && path !== "/", subtreeDialog, "caution")))));
     }
-    const shown = znode;
-    const action = (label, isAllowed, dialog, kind) => user.mayWrite && isAllowed && button(label, () => dialog(shown, show), kind);
     patch(details,
       h("div.heading", null, h("h2.code.wrap", null, path.split("/").at(-1) || "/"), h("div.actions", null,
         !user.mayWrite && h("span.muted", { title: "Set admin.console.write=true to enable editing." }, "Editing is off"),
         action("Create child", znode.may.create && znode.kind !== "ephemeral", createDialog),
-        action("Delete", path !== "/" && !znode.stat.numChildren, deleteDialog, "caution"))),
+        action("Delete", path !== "/", znode.stat.numChildren ? subtreeDialog : deleteDialog, "caution"))),
       dataCard(znode, format, (chosen) => ((format = chosen), znode && render()), action("Edit data", znode.may.write && znode.may.read, dataDialog)),
       statCard(znode), aclCard(znode, action("Edit ACL", znode.may.admin, aclDialog)));
   }
 
   function open(parameters) {
-    [path, format, znode] = [parameters.get("path") || "/", null, null];
+    [path, format, znode, failure] = [parameters.get("path") || "/", null, null, null];
+    patch(details, h("section.card", null, h("div.empty", { role: "status" }, "Loading…")));
     patch(crumbs, breadcrumbs(path));
     reload();
   }
@@ -186,10 +191,10 @@ function treeView() {
 function searchView() {
   const top = h("input.code", { value: "/", "aria-label": "Search below", spellcheck: "false", autocapitalize: "none", onchange: () => list.restart() });
   const list = pagedList({
-    label: "Part of the name",
-    load: async (page) => (page.filter ? api("search", { ...page, path: typedPath(top) }) : { total: 0, offset: 0 }),
+    label: "Part of the name, or a path",
+    load: async (page) => (page.filter.trim() ? api("search", { ...page, path: typedPath(top) }) : { total: 0, offset: 0 }),
     render: (rows) => table("Znodes", [{ title: "Path", cell: (row) => pathLink(row.path) }], rows),
-    nothing: "Type a part of a znode's name.",
+    nothing: "Type a part of a znode's name, or paste a path.",
     partial: "The search has stopped early. Type more of the name, or search below a deeper path.",
   });
   const element = h("div.stack", null, card("Find by name", h("div.actions", null, list.filter, "below", top), list.element));
