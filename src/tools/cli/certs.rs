@@ -13,13 +13,15 @@ use rcgen::{
 };
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use serde_json::{Value, json};
 use zoo_runtime::os::fs::{files, owner};
 use zoo_runtime::tls::Names;
 use zoo_runtime::tls::certificate::Certificate;
 
 use super::EXIT_FAILED;
 use super::failure::Failure;
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_error;
+use crate::common::output::Output;
 use crate::common::units::parse_duration;
 use crate::text_file::{self, Charset};
 
@@ -61,6 +63,9 @@ pub(super) struct CertsArgs {
     /// The http, https or file URL of the CA's revocation list, or none. Only certificates that name one can be revoked.
     #[arg(long, value_name = "URL", value_parser = parse_url, value_hint = ValueHint::Url)]
     crl: Option<String>,
+
+    #[command(flatten)]
+    output: Output,
 }
 
 fn parse_validity(text: &str) -> Result<Duration, String> {
@@ -93,21 +98,24 @@ pub(super) fn run(args: &CertsArgs) -> Result<(), Failure> {
 
 fn write_all(args: &CertsArgs) -> Result<()> {
     owner::create_folders(&args.out)?;
-    let (issuer, name) = authority(&args.out)?;
+    let (issuer, name) = authority(&args.out, args.output)?;
     let trusted =
         text_file::read(&args.out.join("ca.pem"), Charset::Utf8).map_err(|error| format!("ca.pem: {error}"))?;
     let members: Vec<Vec<_>> = args.members.iter().map(|names| names.split(',').map(str::to_owned).collect()).collect();
     members.iter().try_for_each(|names| check_is_ours(&args.out.join(&names[0]), &name))?;
     let earlier = issued(&args.out, &name);
     owner::create_folders(&args.out.join(ISSUED))?;
+    let mut written = Vec::new();
     for (names, number) in members.into_iter().zip(earlier.len() + 1..) {
         let (folder, key) = (args.out.join(&names[0]), KeyPair::generate()?);
         let copy = args.out.join(ISSUED).join(format!("{number:04}-{}.pem", names[0]));
         let params = parameters(names, args, &earlier)?;
         let (certificate, until) = (params.signed_by(&key, &issuer)?, params.not_after.date());
-        let list = params.crl_distribution_points.first().map_or("no revocation list", |point| &point.uris[0]);
+        let list = params.crl_distribution_points.first().map(|point| point.uris[0].as_str());
         let hosts = Names::of(certificate.der()).unwrap_or_default();
-        print_text(&format!("# {}: for {hosts}, valid until {until}, names {list}\n", folder.display()));
+        written.push(json!({ "folder": folder.to_string_lossy(), "valid_until": until.to_string(), "crl": list }));
+        let list = list.unwrap_or("no revocation list");
+        args.output.text(&format!("# {}: for {hosts}, valid until {until}, names {list}\n", folder.display()));
         let certificate = certificate.pem();
         if !copy.exists() {
             replace(&copy, &certificate, 0o644)?;
@@ -118,7 +126,7 @@ fn write_all(args: &CertsArgs) -> Result<()> {
             replace(&folder.join("ca.pem"), &trusted, 0o644)?;
         }
     }
-    write_lines(args)
+    write_lines(args, &written)
 }
 
 /// Fails if a host's folder has files of another CA.
@@ -183,7 +191,7 @@ fn lines_for(installed: &str) -> String {
 }
 
 /// Prints the lines for zoo.cfg. Also saves them, unless the operator has a file of that name.
-fn write_lines(args: &CertsArgs) -> Result<()> {
+fn write_lines(args: &CertsArgs, members: &[Value]) -> Result<()> {
     let (file, out) = (args.out.join("zoo.cfg"), args.out.display());
     let text = text_file::read(&file, Charset::Utf8).unwrap_or_default();
     let folder = text.rsplit_once('=').and_then(|(_, path)| path.strip_suffix("/ca.pem\n"));
@@ -196,7 +204,8 @@ fn write_lines(args: &CertsArgs) -> Result<()> {
     } else {
         print_error(format_args!("zoo-server: {} is your own file, and stays as it is", file.display()));
     }
-    print_text(&format!(
+    args.output.json(&json!({ "members": members, "config": Vec::from_iter(lines.lines()) }));
+    args.output.text(&format!(
         "# If this CA is for members, copy the files in {out}/HOST to {installed} on each, and add these lines to its zoo.cfg.\n\
          # A revocation list also needs ssl.quorum.crl=true. Never use these lines for a CA that signs clients.\n\
          # Keep {out}/ca.key secret. A running ensemble needs the TLS guide's rolling upgrade.\n{lines}"
@@ -205,7 +214,7 @@ fn write_lines(args: &CertsArgs) -> Result<()> {
 }
 
 /// Loads the CA in `folder`, or creates it. Also returns its subject.
-fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
+fn authority(folder: &Path, output: Output) -> Result<(Issuer<'static, KeyPair>, String)> {
     let (key_file, certificate_file) = (folder.join("ca.key"), folder.join("ca.pem"));
     let is_new = !certificate_file.try_exists()?;
     let key = match text_file::read(&key_file, Charset::Utf8) {
@@ -225,7 +234,7 @@ fn authority(folder: &Path) -> Result<(Issuer<'static, KeyPair>, String)> {
             replace(&key_file, &key.serialize_pem(), 0o600)?;
         }
         replace(&certificate_file, &params.self_signed(&key)?.pem(), 0o644)?;
-        print_text(&format!("# Created a new CA in {}. No running server trusts it yet.\n", folder.display()));
+        output.text(&format!("# Created a new CA in {}. No running server trusts it yet.\n", folder.display()));
     } else if issued_in(&certificate_file, &subject).next().is_none() {
         return Err("ca.pem and ca.key are not a CA that this command has created".into());
     }

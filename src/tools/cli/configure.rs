@@ -9,10 +9,11 @@ use zoo_runtime::server::options::Options;
 
 use super::failure::Failure;
 use super::{fault, machine};
+use crate::common::output::Output;
 use crate::common::setting::parse_setting;
 use crate::config::{self, Config, ConfigError, Source, environment};
 
-/// The arguments that select the server's configuration for `import`, `export` and `discard`.
+/// The arguments of every command that works on a server's data, such as `import`, `export` and `discard`.
 #[derive(Args, Clone, Debug)]
 pub(super) struct ConfigArgs {
     /// The server's zoo.cfg.
@@ -22,6 +23,9 @@ pub(super) struct ConfigArgs {
     /// Set a key of zoo.cfg, or a property that Apache's server takes as -Dkey=value.
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
+
+    #[command(flatten)]
+    pub(super) output: Output,
 }
 
 pub(super) fn configured(args: &ConfigArgs) -> Result<(Config, Options), Failure> {

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use serde_json::json;
 use zoo_core::ids::Epoch;
 use zoo_runtime::datadir::{APACHE_FOLDER, DataDir, Error, FOLDER, Locked, has_data};
 use zoo_runtime::os::fs::disk::OpenError;
@@ -14,7 +15,7 @@ use super::configure::configured;
 use super::failure::Failure;
 use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA};
-use crate::common::logging::print_text;
+use crate::common::output::Output;
 use crate::config::Config;
 
 pub(super) fn run(args: &DiscardArgs) -> ExitCode {
@@ -26,9 +27,9 @@ pub(super) fn run(args: &DiscardArgs) -> ExitCode {
             return Err(Failure::new(EXIT_CONFIG, problem, Some(&args.config.file.display()), Some(&advice)));
         }
         let mut locked = lock(&data_dir, &config, &options)?;
-        discard_and_print(&mut locked, &config, None)?;
+        discard_and_print(&mut locked, &config, None, args.config.output)?;
         locked.vacate();
-        print_text(&options.ensemble.as_ref().map_or_else(
+        args.config.output.text(&options.ensemble.as_ref().map_or_else(
             || "\nThis server has no data now. Delete *.discarded* when you no longer need the old data.\n".to_owned(),
             |ensemble| next_steps(&ensemble.replica.zab, options.rules.may_start_empty),
         ));
@@ -37,16 +38,22 @@ pub(super) fn run(args: &DiscardArgs) -> ExitCode {
 }
 
 /// Sets a stopped member's data aside. With `joins`, the member then waits for the timeline that begins in that epoch.
-pub(super) fn discard_and_print(locked: &mut Locked<'_>, config: &Config, joins: Option<Epoch>) -> Result<(), Failure> {
-    let mut count = 0;
+pub(super) fn discard_and_print(
+    locked: &mut Locked<'_>,
+    config: &Config,
+    joins: Option<Epoch>,
+    output: Output,
+) -> Result<(), Failure> {
+    let mut moved = Vec::new();
     let discarded = locked.discard(joins, &mut |from, to| {
-        count += 1;
+        moved.push(json!({ "from": from.to_string_lossy(), "to": to.to_string_lossy() }));
         let note = if to.is_symlink() { "; only the symbolic link has moved, so create a new one" } else { "" };
-        print_text(&format!("moved {} to {}{note}\n", from.display(), to.display()));
+        output.text(&format!("moved {} to {}{note}\n", from.display(), to.display()));
     });
+    output.json(&json!({ "moved": moved }));
     discarded.map_err(|error| data_failed(&error, config))?;
-    if count == 0 {
-        print_text("nothing to move: this server has no data\n");
+    if moved.is_empty() {
+        output.text("nothing to move: this server has no data\n");
     }
     Ok(())
 }

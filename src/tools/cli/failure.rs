@@ -22,6 +22,11 @@ impl Failure {
         Self { problem: problem.to_string(), place, advice: advice.map(str::to_owned), code }
     }
 
+    /// Replaces the advice.
+    pub(super) fn with_advice(self, advice: &str) -> Self {
+        Self { advice: Some(advice.to_owned()), ..self }
+    }
+
     /// Formats the problem, the location and the advice on separate lines.
     pub(super) fn text(&self) -> String {
         let mut text = format!("zoo-server: {}", self.problem);

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use std::{fs, io};
 
 use clap::Args;
+use serde_json::json;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::FileEntry;
 use zoo_core::storage::is_beside_snapshots;
@@ -17,7 +18,7 @@ use zoo_runtime::server::unarchived;
 use super::advice::LATER;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
-use crate::common::logging::print_text;
+use crate::common::output::Output;
 use crate::common::setting::parse_setting;
 use crate::common::units::count_in;
 use crate::config::{self, FOLDER, Source};
@@ -63,6 +64,9 @@ pub(super) struct PurgeArgs {
     /// Set a key of zoo.cfg, such as dataDir. Overrides the file.
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
+
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(args: &PurgeArgs) -> ExitCode {
@@ -98,22 +102,23 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
     let advice = "the snapshot does not count as kept; check with `zoo-server snapshot verify`";
     let unusable = |problem| Failure::new(EXIT_FAILED, problem, Some(&snapshots.display()), Some(advice));
     let mut failures: Vec<_> = plan.unusable.iter().map(unusable).collect();
-    if !plan.held.is_empty() {
-        let (count, len) = (plan.held.len(), plan.held.iter().map(|file| file.len).sum::<u64>());
-        print_text(&format!(
-            "keeping {count} files ({len} bytes) that the archive still needs; `zoo-server status` shows its state\n"
+    let (output, mut removed) = (args.output, Vec::new());
+    let (held, held_len) = (plan.held.len(), plan.held.iter().map(|file| file.len).sum::<u64>());
+    if held > 0 {
+        output.text(&format!(
+            "keeping {held} files ({held_len} bytes) that the archive still needs; `zoo-server status` shows its state\n"
         ));
     } else if plan.files.is_empty() {
-        print_text(&format!("nothing to remove: all files are needed to keep the newest {} snapshots\n", args.keep));
+        output.text(&format!("nothing to remove: all files are needed to keep the newest {} snapshots\n", args.keep));
     }
     for FileEntry { name, len } in &plan.files {
         let path = folder_of(name).join(name);
-        if args.dry_run {
-            print_text(&format!("would remove {} ({len} bytes)\n", path.display()));
-            continue;
-        }
-        match fs::remove_file(&path) {
-            Ok(()) => print_text(&format!("removed {} ({len} bytes)\n", path.display())),
+        let (verb, result) = if args.dry_run { ("would remove", Ok(())) } else { ("removed", fs::remove_file(&path)) };
+        match result {
+            Ok(()) => {
+                output.text(&format!("{verb} {} ({len} bytes)\n", path.display()));
+                removed.push(json!({ "file": path.to_string_lossy(), "bytes": len }));
+            }
             // The server's own purge was faster.
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             Err(error) => {
@@ -123,6 +128,7 @@ fn purge(args: &PurgeArgs) -> Result<Vec<Failure>, Failure> {
             }
         }
     }
+    output.json(&json!({ "dry_run": args.dry_run, "removed": removed, "held_files": held, "held_bytes": held_len }));
     Ok(failures)
 }
 

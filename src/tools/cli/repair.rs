@@ -5,6 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, Store, Timeline};
 use zoo_core::storage::salvage::{Filled, LogCopy, RepairError, Repaired, Source};
@@ -19,7 +20,6 @@ use super::failure::Failure;
 use super::summary::folders;
 use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
-use crate::common::logging::print_text;
 use crate::config::{self, Config, FOLDER};
 use crate::store::Location;
 
@@ -32,9 +32,12 @@ pub(super) fn run(args: &RepairArgs) -> ExitCode {
         }
         let repaired = options.data_dir().repair(&mut sources, args.accept_loss);
         let repaired = repaired.map_err(|error| cannot_open(error, config))?;
+        let output = args.config.output;
         match repaired.map_err(|error| failed(&error, config))? {
-            Some(repaired) => print_text(&summary(&repaired, config)),
-            None => print_text("nothing to repair: the server can recover its data\n"),
+            Some(repaired) => output.result(&summary(&repaired, config), &to_json(&repaired)),
+            None => {
+                output.result("nothing to repair: the server can recover its data\n", &json!({ "repaired": false }))
+            }
         }
         Ok(ExitCode::SUCCESS)
     }))
@@ -113,6 +116,16 @@ fn summary(repaired: &Repaired, config: &Config) -> String {
         text += "This member is `recovering`, and gets what it lacks from a leader that has it.\n";
     }
     text + "The old files are kept as *.damaged. Start the server.\n"
+}
+
+fn to_json(Repaired { last, evident, is_whole, filled, digest_mismatches }: &Repaired) -> Value {
+    let gap =
+        |it: &Filled| json!({ "after": it.after.to_string(), "through": it.through.to_string(), "from": it.source });
+    json!({
+        "repaired": true, "whole": is_whole, "zxid": last.to_string(),
+        "lost_through": (!is_whole && evident > last).then(|| evident.to_string()),
+        "filled": Vec::from_iter(filled.iter().map(gap)), "digest_mismatches": digest_mismatches,
+    })
 }
 
 fn cannot_open(error: Error, config: &Config) -> Failure {

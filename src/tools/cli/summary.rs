@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use serde_json::{Value, json};
 use zoo_runtime::admin::version::{VERSION, ZOOKEEPER_VERSION};
 
 use super::{logging, unprotected};
@@ -176,6 +177,33 @@ pub(super) fn check_text(config: &Config, backup: &str) -> String {
         server.pipeline.session_timeout_max_ms,
         server.shard.core.tick_ms
     )
+}
+
+/// Like [`check_text`], for `--json`.
+pub(super) fn check_json(config: &Config, backup: &str) -> Value {
+    let (server, http) = (&config.server, &config.http);
+    let ensemble = config.quorum.as_ref().map(|quorum| {
+        let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
+        json!({ "id": quorum.own.id.0, "voters": voters, "observers": all - voters })
+    });
+    json!({
+        "ensemble": ensemble,
+        "client_address": server.listen,
+        "secure_client_address": server.secure_listen,
+        "admin_address": http.admin.as_ref().map(|admin| admin.address),
+        "metrics_address": http.metrics,
+        "secure_metrics_address": http.secure_metrics.as_ref().map(|(address, _)| address),
+        "data": config::folder(&config.folders.data_dir).to_string_lossy(),
+        "log": config::folder(&config.folders.data_log_dir).to_string_lossy(),
+        "backup": config.archive.as_ref().map(|store| json!({ "store": store.to_string(), "state": backup })),
+        "audit_log": config.audit.as_ref().map(|audit| audit.destination.to_string()),
+        "shards": server.cores.shards.len(),
+        "tick_ms": server.shard.core.tick_ms,
+        "session_timeout_min_ms": server.pipeline.session_timeout_min_ms,
+        "session_timeout_max_ms": server.pipeline.session_timeout_max_ms,
+        "unknown_keys": config.notices.unknown_keys(),
+        "unprotected": unprotected::risks(config),
+    })
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::process::ExitCode;
 
+use serde_json::json;
 use zoo_core::replica;
 use zoo_core::storage::apache::export::Exported;
 use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, Imported};
@@ -13,7 +14,6 @@ use super::args::{ExportArgs, ImportArgs, Preferred};
 use super::configure::configured;
 use super::failure::Failure;
 use super::{EXIT_DATA, EXIT_FAILED};
-use crate::common::logging::print_text;
 use crate::config::Config;
 
 pub(super) fn ended(result: Result<ExitCode, Failure>) -> ExitCode {
@@ -33,11 +33,14 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
             Preferred::Apache => datadir::Preferred::Apache,
             Preferred::Own => datadir::Preferred::Own,
         });
-        match options.data_dir().import(preferred, args.cut_at).map_err(|error| data_failed(&error, &config))? {
-            Imported::Nothing => print_text(&format!("nothing to do: {FOLDER} has the newest data\n")),
-            Imported::Own => print_text(&format!("the next start uses {FOLDER}\n")),
-            Imported::Apache => {}
-        }
+        let imported =
+            options.data_dir().import(preferred, args.cut_at).map_err(|error| data_failed(&error, &config))?;
+        let (text, result) = match imported {
+            Imported::Nothing => (format!("nothing to do: {FOLDER} has the newest data\n"), "unchanged"),
+            Imported::Own => (format!("the next start uses {FOLDER}\n"), "kept_own"),
+            Imported::Apache => (String::new(), "imported"),
+        };
+        args.config.output.result(&text, &json!({ "result": result }));
         Ok(ExitCode::SUCCESS)
     }))
 }
@@ -50,33 +53,38 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
         failure.code = EXIT_FAILED;
         failure
     })?;
-    print_text(&format!("{APACHE_FOLDER} can be imported: {}\n", reading.text()));
-    let found = &reading.found;
-    check_quota(found.tree.view().approximate_memory(), options)?;
+    let (found, view, output) = (&reading.found, reading.found.tree.view(), args.config.output);
+    let limit = Memory::find().limit();
+    let quota = replica::quota(options.pipeline.memory_quota, limit).min(replica::ceiling(limit));
+    let memory = view.approximate_memory();
     let is_whole = found.loss_warnings.is_empty()
         && found.digest_mismatches.0 == 0
         && (found.dropped == 0 || args.cut_at.is_some());
+    let json = json!({
+        "whole": is_whole, "zxid": view.zxid().to_string(), "znodes": view.node_count(), "sessions": found.sessions.len(),
+        "dropped_transactions": found.dropped, "digest_mismatches": found.digest_mismatches.0,
+        "warnings": found.loss_warnings, "memory_bytes": memory, "memory_quota_bytes": quota,
+    });
+    output.result(&format!("{APACHE_FOLDER} can be imported: {}\n", reading.text()), &json);
+    if memory >= quota {
+        return Err(over_quota(memory, quota, options));
+    }
+    output.text(&format!("the tree takes {} % of its memory quota\n", memory * 100 / quota));
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 
-/// Fails if a tree of `tree_bytes` would leave the server unable to accept new data.
-fn check_quota(tree_bytes: u64, options: &Options) -> Result<(), Failure> {
-    let (configured, limit) = (options.pipeline.memory_quota, Memory::find().limit());
-    let quota = replica::quota(configured, limit).min(replica::ceiling(limit));
-    if tree_bytes < quota {
-        print_text(&format!("the tree takes {} % of its memory quota\n", tree_bytes * 100 / quota));
-        return Ok(());
-    }
+/// A tree of `tree_bytes` would leave the server unable to accept new data.
+fn over_quota(tree_bytes: u64, quota: u64, options: &Options) -> Failure {
     let (tree, quota) = (tree_bytes.div_ceil(1 << 20), quota >> 20);
     let problem = format!(
         "the tree takes {tree} MiB, but its memory quota is {quota} MiB, so the server would refuse writes that add data"
     );
     // The rule of "Sizing" in the guide, which leaves room for growth.
     let wanted = (tree * 5).div_ceil(2);
-    let key = if configured.is_some() { ", and remove zoo.memory.quota" } else { "" };
+    let key = if options.pipeline.memory_quota.is_some() { ", and remove zoo.memory.quota" } else { "" };
     let advice =
         format!("raise the memory limit of the container or service, or zoo.memory, to {wanted}m or more{key}");
-    Err(Failure::new(EXIT_FAILED, problem, None, Some(&advice)))
+    Failure::new(EXIT_FAILED, problem, None, Some(&advice))
 }
 
 /// Runs `zoo-server export`, which writes this server's data in Apache's format.
@@ -90,10 +98,12 @@ pub(super) fn export(args: &ExportArgs) -> ExitCode {
             let problem = format!("cannot export: {error}");
             Failure::new(EXIT_DATA, problem, Some(&config.folders.data_dir.display()), Some(&advice))
         })?;
-        print_text(&format!(
+        let text = format!(
             "{APACHE_FOLDER} is ready for an Apache server: {znodes} znodes and {sessions} sessions at {zxid}; the last \
              {records} transactions are in its log\n"
-        ));
+        );
+        let json = json!({ "zxid": zxid.to_string(), "znodes": znodes, "sessions": sessions, "transactions": records });
+        args.config.output.result(&text, &json);
         Ok(ExitCode::SUCCESS)
     }))
 }

@@ -10,6 +10,7 @@ pub(crate) mod json;
 pub(crate) mod log_args;
 mod log_limit;
 pub(crate) mod logging;
+pub(crate) mod output;
 pub(crate) mod parallel;
 pub(crate) mod progress;
 pub(crate) mod restart;

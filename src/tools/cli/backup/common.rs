@@ -3,6 +3,7 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use clap::Args;
+use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, CLOCK_SKEW_MAX, Loaded, Stamp, Target};
 use zoo_core::storage::recovery::{self, Progress};
@@ -16,7 +17,8 @@ use zoo_runtime::os::{clock, process};
 
 use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_error;
+use crate::common::output::Output;
 use crate::common::progress::ProgressLine;
 use crate::common::units::parse_zxid;
 use crate::store::Location;
@@ -70,6 +72,10 @@ pub(in crate::cli) fn utc(time: WallTime) -> String {
 
 pub(in crate::cli) fn stamp_text(stamp: Stamp) -> String {
     format!("{} ({})", stamp.zxid, utc(stamp.time))
+}
+
+pub(in crate::cli) fn stamp_json(stamp: Stamp) -> Value {
+    json!({ "zxid": stamp.zxid.to_string(), "time": utc(stamp.time) })
 }
 
 pub(super) fn mebibytes(bytes: u64) -> String {
@@ -134,7 +140,12 @@ fn check_clock(target: Target, next: Option<Stamp>, now: WallTime) -> Result<(),
 }
 
 /// Loads a state with progress, and prints where it ends.
-pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Options) -> Result<Loaded, Failure> {
+pub(in crate::cli) fn load(
+    store: &Location,
+    args: &TargetArgs,
+    tree: tree::Options,
+    output: Output,
+) -> Result<Loaded, Failure> {
     let target = args.to_zxid.map(Target::Zxid).or_else(|| args.to_time.map(Target::Time)).unwrap_or(Target::Newest);
     let loaded = archive::load(&*store.open(), args.timeline, target, &recovery_options(tree), &mut progress());
     let loaded = loaded.map_err(|error| failure(store, &error))?;
@@ -155,7 +166,11 @@ pub(in crate::cli) fn load(store: &Location, args: &TargetArgs, tree: tree::Opti
         (None, Target::Zxid(zxid)) if zxid < loaded.newest => "no later one could be read there".to_owned(),
         (None, _) => "the archive has no later one".to_owned(),
     };
-    print_text(&format!("timeline {}: the last transaction is {}; {next}\n", loaded.timeline, stamp_text(loaded.last)));
+    output.text(&format!(
+        "timeline {}: the last transaction is {}; {next}\n",
+        loaded.timeline,
+        stamp_text(loaded.last)
+    ));
     Ok(loaded)
 }
 

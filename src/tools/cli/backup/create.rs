@@ -5,6 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
+use serde_json::json;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, Source, Status};
@@ -18,14 +19,14 @@ use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 use zoo_runtime::os::{clock, process};
 use zoo_runtime::server::options::Options;
 
-use super::common::{failure, mebibytes, stamp_text};
+use super::common::{failure, mebibytes, stamp_json, stamp_text};
 use crate::cli::advice::data_failed;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::common::connect::ConnectArgs;
 use crate::common::election::{self, Refuser};
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_error;
 use crate::common::progress::ProgressLine;
 use crate::config;
 use crate::store::Location;
@@ -89,8 +90,12 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         print_error(format_args!("zoo-server: warning: {problem}; {}", problem.advice()));
     }
     let written = mebibytes(status.written_bytes);
-    print_text(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)));
-    if end > committed.zxid.max(last.zxid) {
+    let is_whole = end <= committed.zxid.max(last.zxid);
+    let json = json!({ "timeline": timeline, "last": stamp_json(last), "written_bytes": status.written_bytes, "whole": is_whole });
+    args.config
+        .output
+        .result(&format!("wrote {written} to {store}; timeline {timeline} reaches {}\n", stamp_text(last)), &json);
+    if !is_whole {
         let problem =
             format!("the backup lacks the log up to {end}, because this member cannot tell if it is committed");
         return Err(Failure::new(EXIT_FAILED, problem, None, Some("run this again on a member that serves clients")));

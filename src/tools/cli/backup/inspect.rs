@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use clap::Args;
 use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
-use zoo_core::storage::archive::{self, ArchiveError, Period, Span, Stamp, Store, Timeline, Verified};
+use zoo_core::storage::archive::{self, ArchiveError, Period, Span, Store, Timeline, Verified};
 use zoo_core::tree;
 use zoo_runtime::os::process;
 
-use super::common::{failure, mebibytes, recovery_options, stamp_text, utc};
+use super::common::{failure, mebibytes, recovery_options, stamp_json, stamp_text};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_DATA, EXIT_FAILED};
 use crate::common::logging::print_text;
@@ -95,8 +95,8 @@ fn text(timeline: &Timeline, spans: &[Span], period: Option<Period>) -> String {
 }
 
 fn to_json(timeline: &Timeline, spans: &[Span], period: Option<Period>) -> Value {
-    let stamp = |stamp: Stamp| json!({"zxid": stamp.zxid.to_string(), "time": utc(stamp.time)});
-    let spans: Vec<_> = spans.iter().map(|span| json!({"from": span.from.map(stamp), "to": stamp(span.to)})).collect();
+    let spans: Vec<_> =
+        spans.iter().map(|span| json!({"from": span.from.map(stamp_json), "to": stamp_json(span.to)})).collect();
     json!({
         "timeline": timeline.number(),
         "log_bytes": timeline.log_len(Zxid::ZERO),

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
+use serde_json::json;
 use zoo_core::storage::archive::{self, ArchiveError, Keep, Period, Retention, Store, Target, Timeline};
 use zoo_core::time::WallTime;
 use zoo_runtime::os::clock;
 
-use super::common::{failure, mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options};
+use super::common::{failure, mebibytes, parse_time, progress, recovery_options, stamp_json, stamp_text, tree_options};
 use crate::cli::failure::Failure;
-use crate::common::logging::print_text;
+use crate::common::output::Output;
 use crate::common::progress::ProgressLine;
 use crate::common::units::parse_duration;
 use crate::store::Location;
@@ -52,6 +53,9 @@ pub(in crate::cli) struct PruneArgs {
     /// List the objects, and remove nothing.
     #[arg(long)]
     dry_run: bool,
+
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(args: &PruneArgs) -> Result<(), Failure> {
@@ -81,9 +85,13 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     let keep = args.keep.map(Keep::Last).or_else(|| args.before.map(Keep::Since)).unwrap_or(Keep::Nothing);
     let mut retention = Retention::for_operator(store, &timeline, keep, clock::wall())?;
     let (count, bytes) = (retention.objects().len(), retention.objects().map(|(_, len)| len).sum());
+    let mut json = json!({
+        "timeline": number, "dry_run": args.dry_run, "bytes": bytes, "restorable_from": retention.anchor().map(stamp_json),
+        "removed": Vec::from_iter(retention.objects().map(|(name, _)| name.to_string())),
+    });
     let rest = retention.anchor().map(|anchor| format!("; it restores from {} on", stamp_text(anchor)));
     if args.dry_run {
-        retention.objects().for_each(|(name, _)| print_text(&format!("remove {name}\n")));
+        retention.objects().for_each(|(name, _)| args.output.text(&format!("remove {name}\n")));
     } else {
         let mut line = ProgressLine::new();
         while !retention.step(store)? {
@@ -91,20 +99,20 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
         }
     }
     let (verb, bytes) = (if args.dry_run { "would remove" } else { "removed" }, mebibytes(bytes));
-    print_text(&format!("timeline {number}: {verb} {count} objects, {bytes}{}\n", rest.unwrap_or_default()));
+    args.output.text(&format!("timeline {number}: {verb} {count} objects, {bytes}{}\n", rest.unwrap_or_default()));
     if count == 0 && args.keep.is_some() {
-        print_text("No later snapshot is proven to be that old. To remove more, name a time with --before.\n");
+        args.output.text("No later snapshot is proven to be that old. To remove more, name a time with --before.\n");
     } else if count == 0 {
-        print_text(
+        args.output.text(
             "Only what precedes a snapshot can go. `zoo-server backup create` adds one if the server has a newer one.\n",
         );
     }
-    if args.keep.is_some() {
-        shorten_period(store, &timeline, Period::of(args.keep), args.dry_run)?;
-    }
+    let shortened = if args.keep.is_some() { shorten_period(store, &timeline, args)? } else { None };
+    json["new_retention"] = shortened.map(|period| period.to_string()).into();
+    args.output.json(&json);
     if args.timeline.is_none() {
         for other in others {
-            print_text(&format!(
+            args.output.text(&format!(
                 "timeline {other} is unchanged, and other servers may be using it; `--timeline {other}` selects it\n"
             ));
         }
@@ -112,17 +120,18 @@ fn prune(args: &PruneArgs, store: &dyn Store) -> Result<(), ArchiveError> {
     Ok(())
 }
 
-/// Comes after the removal, because it writes an object.
-fn shorten_period(store: &dyn Store, timeline: &Timeline, period: Period, is_dry: bool) -> Result<(), ArchiveError> {
-    let Some(recorded) = timeline.period(store)?.filter(|recorded| *recorded > period) else { return Ok(()) };
+/// Comes after the removal, because it writes an object. Returns the new period, if it is shorter.
+fn shorten_period(store: &dyn Store, timeline: &Timeline, args: &PruneArgs) -> Result<Option<Period>, ArchiveError> {
+    let (period, is_dry) = (Period::of(args.keep), args.dry_run);
+    let Some(recorded) = timeline.period(store)?.filter(|recorded| *recorded > period) else { return Ok(None) };
     if !is_dry {
         timeline.shorten_period(store, period)?;
     }
     let verb = if is_dry { "would go" } else { "has gone" };
-    print_text(&format!(
+    args.output.text(&format!(
         "The recorded retention {verb} from {recorded} to {period}. A server with a longer zoo.backup.keep raises it again.\n"
     ));
-    Ok(())
+    Ok(Some(period))
 }
 
 /// Loads the newest state of one timeline after the other, as a restore would.

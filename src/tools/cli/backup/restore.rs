@@ -1,6 +1,7 @@
 //! `zoo-server backup restore`: writes a state from an archive into an empty data folder, as a new timeline.
 
 use clap::Args;
+use serde_json::{Value, json};
 use zoo_core::storage::archive::Loaded;
 use zoo_core::storage::timeline::State;
 
@@ -9,7 +10,6 @@ use crate::cli::advice::data_failed;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::sessions::SessionArgs;
-use crate::common::logging::print_text;
 use crate::store::Location;
 
 /// Options of `backup restore`.
@@ -39,13 +39,15 @@ pub(in crate::cli) struct RestoreArgs {
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     let (config, options) = configured(&args.config)?;
-    let (data_dir, mut summary) = (options.data_dir(), String::new());
+    let (data_dir, output) = (options.data_dir(), args.config.output);
+    let (mut summary, mut json) = (String::new(), Value::Null);
     let installed = data_dir.restore(|| {
-        let Loaded { tree, sessions, newest, timeline_id, .. } = common::load(&args.store, &args.target, options.tree)?;
+        let Loaded { tree, sessions, newest, timeline, timeline_id, last, .. } = common::load(&args.store, &args.target, options.tree, output)?;
         let state = State::new(tree, args.sessions.kept(sessions), newest.epoch(), data_dir.limits);
         let state = state.map_err(|error| data_failed(&error.into(), &config))?;
         let (view, sessions) = (state.view(), state.session_count());
         summary = format!("{} znodes and {sessions} sessions as of {}", view.node_count(), view.zxid());
+        json = json!({ "timeline": timeline, "last": common::stamp_json(last), "znodes": view.node_count(), "sessions": sessions });
         Ok::<_, Failure>((state.leaked(), timeline_id))
     });
     let first = installed.map_err(|error| data_failed(&error, &config))??;
@@ -54,6 +56,7 @@ pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
     } else {
         "Start the server."
     };
-    print_text(&format!("restored {summary}\nThe new timeline begins at {first}.\n{next}\n"));
+    json["first_zxid"] = first.to_string().into();
+    output.result(&format!("restored {summary}\nThe new timeline begins at {first}.\n{next}\n"), &json);
     Ok(())
 }

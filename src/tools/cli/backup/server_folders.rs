@@ -16,8 +16,12 @@ use crate::cli::advice::LATER;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
+use crate::common::output::Output;
 use crate::config;
 use crate::store::Location;
+
+const NO_CONFIG: &str = "this file was read as a zoo.cfg; correct it, or name a dataDir or an archive. `backup extract` also \
+                         reads a snapshot, if its file is named snapshot.ZXID";
 
 /// Where a server keeps its files.
 pub(super) struct Folders {
@@ -30,7 +34,8 @@ impl Folders {
     pub(super) fn at(location: &Location, timeline: Option<u32>) -> Result<Option<Self>, Failure> {
         let Location::Folder(path) = location else { return Ok(None) };
         let found = if path.is_file() {
-            let (_, options) = configured(&ConfigArgs { file: path.clone(), settings: Vec::new() })?;
+            let args = ConfigArgs { file: path.clone(), settings: Vec::new(), output: Output::default() };
+            let (_, options) = configured(&args).map_err(|failure| failure.with_advice(NO_CONFIG))?;
             Some(Self { snapshots: options.snapshot_folder, log: options.log_folder })
         } else {
             let folder = [config::folder(path), path.clone()].into_iter().find(|it| has_data(it));

@@ -2,6 +2,7 @@
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub(super) enum Verb {
@@ -32,6 +33,13 @@ pub(super) enum Target {
 pub(super) struct Action {
     pub(super) verb: Verb,
     pub(super) targets: Vec<Target>,
+}
+
+/// The result of an action, in both forms of the output.
+#[derive(Serialize, Deserialize)]
+pub(super) struct Report {
+    pub(super) text: String,
+    pub(super) json: Value,
 }
 
 impl Action {

@@ -17,7 +17,7 @@ use zoo_runtime::os::process;
 use zoo_runtime::os::process::signal;
 
 use super::POLL_PERIOD;
-use super::action::{Action, Verb};
+use super::action::{Action, Report, Verb};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::logging::{print_error, print_text};
@@ -26,7 +26,7 @@ use crate::common::logging::{print_error, print_text};
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The output of an action, or its problem.
-type Outcome = Result<String, String>;
+type Outcome = Result<Report, String>;
 
 pub(super) struct Control {
     listener: UnixListener,
@@ -67,7 +67,7 @@ impl Control {
 impl Caller {
     pub(super) fn reply(self, outcome: &Outcome) {
         match (self, outcome) {
-            (Self::Input, Ok(text)) => print_text(text),
+            (Self::Input, Ok(report)) => print_text(&report.text),
             (Self::Input, Err(problem)) => print_error(problem),
             // The caller may have left.
             (Self::Socket(stream), _) => _ = serde_json::to_writer(stream, outcome),
@@ -93,7 +93,7 @@ fn read_input(sender: &SyncSender<Action>) {
 }
 
 /// Has the `zoo-server dev` of these servers perform the action, and returns its output.
-pub(super) fn send(servers: &str, action: &Action) -> Result<String, Failure> {
+pub(super) fn send(servers: &str, action: &Action) -> Result<Report, Failure> {
     let hosts =
         ConnectString::parse(servers).map_err(|error| Failure::new(EXIT_CONFIG, error.kind(), None, None))?.hosts;
     let connect = |host: &HostPort| {

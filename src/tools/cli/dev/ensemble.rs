@@ -5,12 +5,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use serde_json::json;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::client::{self, Acl, AclList, Client, Id, Perms};
 
 use super::POLL_PERIOD;
-use super::action::{Action, Target, Verb};
+use super::action::{Action, Report, Target, Verb};
 use super::layout::Layout;
 use super::member::Member;
 use crate::common::columns::aligned;
@@ -56,7 +57,7 @@ impl<'a> Ensemble<'a> {
     }
 
     /// Returns the text to print.
-    pub(super) fn perform(&mut self, Action { verb, targets }: &Action) -> Result<String, String> {
+    pub(super) fn perform(&mut self, Action { verb, targets }: &Action) -> Result<Report, String> {
         let mut ids = self.resolve(targets)?;
         ids.retain(|id| *verb == Verb::Restart || self.running.contains_key(id) != (*verb == Verb::Start));
         let done = match verb {
@@ -76,10 +77,12 @@ impl<'a> Ensemble<'a> {
             [id] => format!("{done} member {id}"),
             _ => format!("{done} members {}", Vec::from_iter(ids.iter().map(u16::to_string)).join(", ")),
         };
-        Ok(match self.leader().map_err(|problem| format!("{done}, but {problem}"))? {
+        let leader = self.leader().map_err(|problem| format!("{done}, but {problem}"))?;
+        let text = match leader {
             Some(leader) => format!("{done}; member {leader} leads\n"),
             None => format!("{done}; no quorum, with {} of {} running\n", self.running.len(), self.layout.members),
-        })
+        };
+        Ok(Report { text, json: json!({ "changed": ids, "leader": leader }) })
     }
 
     fn resolve(&mut self, targets: &[Target]) -> Result<Vec<u16>, String> {
@@ -131,19 +134,22 @@ impl<'a> Ensemble<'a> {
         Err(format!("member {id} has ended with {status}. {log}"))
     }
 
-    pub(super) fn table(&self) -> String {
+    pub(super) fn table(&self) -> Report {
+        let mut members = Vec::new();
         let mut rows = vec![["MEMBER", "ROLE", "CLIENTS", "CONSOLE", "PID"].map(str::to_owned).to_vec()];
         for id in self.layout.ids() {
-            let pid = self.running.get(&id).map(|member| member.process.id().to_string());
+            let pid = self.running.get(&id).map(|member| member.process.id());
             let role = match self.health(id) {
                 Some(health) => health.role.map_or_else(|| health.state.name(), ServingState::name),
                 None if pid.is_some() => "unresponsive",
                 None => "down",
             };
             let (client, console) = (self.layout.client(id).to_string(), format!("http://{}/", self.layout.admin(id)));
-            rows.push(vec![id.to_string(), role.to_owned(), client, console, pid.unwrap_or_default()]);
+            members.push(json!({ "id": id, "role": role, "clients": client, "console": console, "pid": pid }));
+            let pid = pid.map(|pid| pid.to_string()).unwrap_or_default();
+            rows.push(vec![id.to_string(), role.to_owned(), client, console, pid]);
         }
-        aligned(&rows).join("\n") + "\n"
+        Report { text: aligned(&rows).join("\n") + "\n", json: json!({ "members": members }) }
     }
 
     fn health(&self, id: u16) -> Option<Health> {

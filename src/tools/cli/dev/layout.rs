@@ -5,8 +5,10 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::{fs, io};
 
+use serde_json::json;
 use zoo_runtime::os::net::listener::HeldPort;
 
+use super::action::Report;
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, configure};
 use crate::config::Source;
@@ -83,9 +85,10 @@ impl Layout {
     }
 
     /// The commands that name this ensemble in a shell.
-    pub(super) fn exports(&self) -> String {
-        let folder = self.folder.to_string_lossy().replace('\'', r"'\''");
-        format!("export ZOO_CONNECT={}\nexport ZOO_DEV_DIR='{folder}'\n", self.connect_string())
+    pub(super) fn exports(&self) -> Report {
+        let (connect, folder) = (self.connect_string(), self.folder.to_string_lossy());
+        let text = format!("export ZOO_CONNECT={connect}\nexport ZOO_DEV_DIR='{}'\n", folder.replace('\'', r"'\''"));
+        Report { text, json: json!({ "ZOO_CONNECT": connect, "ZOO_DEV_DIR": folder }) }
     }
 
     pub(super) fn check_ports(&self) -> Result<(), Failure> {

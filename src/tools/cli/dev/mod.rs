@@ -23,10 +23,11 @@ use std::{io, thread};
 
 use clap::builder::TypedValueParser;
 use clap::{Args, ValueHint};
+use serde_json::json;
 use zoo_runtime::os::fs::temp_dir::TempDir;
 use zoo_runtime::os::process::signal;
 
-use self::action::{Action, Verb};
+use self::action::{Action, Report, Verb};
 use self::control::{Caller, Control};
 use self::ensemble::Ensemble;
 use self::layout::Layout;
@@ -34,6 +35,7 @@ use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::ServerArgs;
 use crate::common::logging::{print_error, print_text};
+use crate::common::output::Output;
 use crate::common::setting::parse_setting;
 use crate::common::units::count_in;
 
@@ -56,7 +58,7 @@ The members listen only on 127.0.0.1, and every user of this machine is their ad
 
 /// Options of `dev`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = AFTER_HELP)]
+#[command(after_help = AFTER_HELP, mut_arg("json", |arg| arg.requires("action")))]
 pub(super) struct DevArgs {
     /// Act on a running `zoo-server dev`, instead of starting one. You can also type this into its terminal.
     #[arg(conflicts_with_all = ["members", "port", "dir", "settings"])]
@@ -84,19 +86,23 @@ pub(super) struct DevArgs {
 
     #[command(flatten)]
     server: ServerArgs,
+
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(args: &DevArgs) -> Result<ExitCode, Failure> {
     if let Some(verb) = args.action {
         let action =
             Action::new(verb, &args.targets).map_err(|problem| Failure::new(EXIT_CONFIG, problem, None, None))?;
-        print_text(&control::send(&args.server.connect_string(), &action)?);
+        let report = control::send(&args.server.connect_string(), &action)?;
+        args.output.result(&report.text, &report.json);
     } else if args.server.server.is_some() {
         let advice = "add an action such as `kill leader`, or choose the ports of a new ensemble with --port";
         return Err(Failure::new(EXIT_CONFIG, "--server names a running ensemble", None, Some(advice)));
     } else if let Some(caller) = host(args)? {
         // Only now are the ports free and the data removed.
-        caller.reply(&Ok(String::new()));
+        caller.reply(&Ok(Report { text: String::new(), json: json!({}) }));
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -158,8 +164,8 @@ The ensemble is ready. In another terminal, paste this:
 Then try `zoo-server shell`, `status`, `bench mix`, `top` or `backup list $ZOO_DEV_DIR/archive`.
 Here you can type `kill leader`, `start` or `help`. Ctrl-C stops the members, and {} their data.
 ",
-        ensemble.table(),
-        layout.exports(),
+        ensemble.table().text,
+        layout.exports().text,
         if keeps_data { "keeps" } else { "removes" }
     )
 }

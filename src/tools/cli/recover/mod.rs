@@ -13,6 +13,7 @@ mod report;
 use std::io::{self, BufRead};
 use std::process::ExitCode;
 
+use serde_json::json;
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::storage::archive::{self, Committed, Source};
 use zoo_core::storage::intent::Intent;
@@ -28,6 +29,7 @@ use super::failure::Failure;
 use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED, advice, discard};
 use crate::common::logging::{print_error, print_text};
+use crate::common::output::Output;
 use crate::config::{APACHE_FOLDER, Config, FOLDER};
 
 pub(super) fn run(args: &RecoverArgs) -> ExitCode {
@@ -104,7 +106,8 @@ impl<'a> Recovery<'a> {
     fn show(&self) -> Result<(), Failure> {
         self.members_to_save(false)?;
         let (_lock, contents) = self.open(|_| false)?;
-        print_text(&report::choice(self.config, &self.args.config, &contents));
+        let (text, json) = report::choice(self.config, &self.args.config, &contents);
+        self.args.config.output.result(&text, &json);
         // The process ends now. Freeing each znode would take a third of the command's time.
         std::mem::forget(contents);
         Ok(())
@@ -126,7 +129,8 @@ impl<'a> Recovery<'a> {
         let saved = members.as_ref().map_or(Ok(()), |members| members.save(self.config, self.options, self.args, zxid));
         // The data is complete. If the list could not be saved, the operator edits it by hand.
         folder.end_recovery(asked, zxid).map_err(|error| self.failed(error))?;
-        print_text(&report::after_accept(self.args, members.as_ref(), zxid));
+        let json = json!({ "first_zxid": zxid.to_string() });
+        self.args.config.output.result(&report::after_accept(self.args, members.as_ref(), zxid), &json);
         saved
     }
 
@@ -149,7 +153,7 @@ impl<'a> Recovery<'a> {
         let state = State::new(data.tree, sessions, data.epochs.accepted, self.data_dir.limits);
         let state = state.map_err(|error| self.failed(error.into()))?;
         if !self.args.yes {
-            confirm()?;
+            confirm(self.args.config.output)?;
         }
         if let Err(error) = self.note_own_timelines(committed) {
             print_error(format_args!(
@@ -191,20 +195,23 @@ impl<'a> Recovery<'a> {
             }
             promised = promised.max(epochs.accepted);
         }
-        discard::discard_and_print(&mut locked, self.config, Some(promised))?;
+        discard::discard_and_print(&mut locked, self.config, Some(promised), self.args.config.output)?;
         members.save(self.config, self.options, self.args, first)?;
-        print_text("Start this member. It receives the data of the chosen survivor.\n");
+        self.args.config.output.text("Start this member. It receives the data of the chosen survivor.\n");
         Ok(())
     }
 }
 
 /// No protocol can keep a quorum of the old members from electing a leader of their own.
-fn confirm() -> Result<(), Failure> {
-    print_text(
-        "If the lost servers start again with their old data, they can elect a leader and serve clients beside this \
+fn confirm(output: Output) -> Result<(), Failure> {
+    let question = "If the lost servers start again with their old data, they can elect a leader and serve clients beside this \
          ensemble.\nIf this is only a copy for tests, answer yes, and leave the original members alone.\n\
-         Have you made sure that the lost servers cannot start? Type yes to continue:\n",
-    );
+         Have you made sure that the lost servers cannot start? Type yes to continue:\n";
+    if output.json {
+        print_error(question.trim_end())
+    } else {
+        print_text(question)
+    }
     let mut answer = String::new();
     if io::stdin().lock().read_line(&mut answer).is_ok() && ["y", "yes"].contains(&&*answer.trim().to_lowercase()) {
         return Ok(());

@@ -2,14 +2,15 @@
 
 use std::fmt::Write as _;
 
+use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
-use zoo_core::storage::archive::{self, ArchiveError, Timeline};
+use zoo_core::storage::archive::{self, ArchiveError, Stamp, Timeline};
 use zoo_core::wire::trust::Trust;
 use zoo_runtime::datadir::Contents;
 
 use super::members::NewMembers;
 use crate::cli::args::RecoverArgs;
-use crate::cli::backup::common::{stamp_text, utc};
+use crate::cli::backup::common::{stamp_json, stamp_text, utc};
 use crate::cli::configure::ConfigArgs;
 use crate::config::Config;
 use crate::store::Location;
@@ -37,26 +38,38 @@ pub(super) fn lack_of_data(data: &Contents) -> (&'static str, &'static str) {
     }
 }
 
-/// The line that the operator compares on all survivors, and the next command.
-pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> String {
+/// What the operator compares on all survivors, as text with the next command, and as JSON.
+pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> (String, Value) {
     let (id, last) = (config.my_id.unwrap_or_default(), data.tree.view().zxid());
     let epoch = data.epochs.current.max(last.epoch()).0;
     let time = data.time.map_or_else(|| "time unknown".to_owned(), utc);
     let state = doubt(data).map_or_else(|| "intact".to_owned(), |doubt| format!("IN DOUBT: it {doubt}"));
-    let mut text = format!("server {id}   epoch {epoch}   last {last}   {time}   {state}\n\n");
+    let archive = config.archive.as_ref().map(|store| (store, end_of(store)));
+    let end = archive.as_ref().map(|(_, end)| end.as_ref());
+    let json = json!({
+        "id": id, "epoch": epoch, "zxid": last.to_string(), "time": data.time.map(utc), "doubt": doubt(data),
+        "archive_end": end.and_then(|end| end.ok()?.map(stamp_json)),
+        "archive_error": end.and_then(|end| end.err().map(ToString::to_string)),
+    });
+    let advice = advice(config, args, data, archive.map(|(store, end)| reach_of(store, end, last)));
+    (format!("server {id}   epoch {epoch}   last {last}   {time}   {state}\n\n{advice}"), json)
+}
+
+/// How to go on from this member. `reach` compares it with the archive.
+fn advice(config: &Config, args: &ConfigArgs, data: &Contents, reach: Option<String>) -> String {
+    let (id, last) = (config.my_id.unwrap_or_default(), data.tree.view().zxid());
     if last == Zxid::ZERO {
         let (problem, advice) = lack_of_data(data);
-        return format!("{text}You cannot continue from here, because {problem}: {advice}.\n");
+        return format!("You cannot continue from here, because {problem}: {advice}.\n");
     }
     if data.epochs.lineage.is_newly_restored() && config.quorum.is_some() {
         let join = format!("{} --member-list LIST --join {last}", command(args));
-        return format!(
-            "{text}This member begins a new timeline. To let another member join it, run there:\n  {join}\n"
-        );
+        return format!("This member begins a new timeline. To let another member join it, run there:\n  {join}\n");
     }
+    let mut text = String::new();
     text += "Compare this line on all survivors. Choose an intact one with the highest epoch, and then the highest last zxid.\n";
     text += "Writes that only the lost servers have will be lost.\n";
-    text.extend(config.archive.as_ref().map(|store| reach_of(store, last)));
+    text.extend(reach);
     if config.archive.is_some() {
         text +=
             "If this is a copy for tests, remove zoo.backup.store first. Its data would become the newest backup.\n";
@@ -74,13 +87,15 @@ pub(super) fn choice(config: &Config, args: &ConfigArgs, data: &Contents) -> Str
     text
 }
 
-/// Compares the archive with a survivor whose data ends at `last`.
-fn reach_of(location: &Location, last: Zxid) -> String {
-    let newest = || -> Result<_, ArchiveError> {
-        let store = location.open();
-        archive::timelines(&*store)?.last().map(|number| Ok(Timeline::read(&*store, *number)?.end())).transpose()
-    };
-    match newest() {
+/// The end of the archive's last timeline.
+fn end_of(location: &Location) -> Result<Option<Stamp>, ArchiveError> {
+    let store = location.open();
+    archive::timelines(&*store)?.last().map(|number| Ok(Timeline::read(&*store, *number)?.end())).transpose()
+}
+
+/// Compares the archive's `end` with a survivor whose data ends at `last`.
+fn reach_of(location: &Location, end: Result<Option<Stamp>, ArchiveError>, last: Zxid) -> String {
+    match end {
         Ok(Some(end)) if end.zxid > last => format!(
             "The archive reaches FURTHER, to {}. Unless another survivor does too, use `zoo-server backup restore {location} \
              ZOO_CFG` instead.\n",

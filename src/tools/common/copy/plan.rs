@@ -74,6 +74,11 @@ impl Plan<'_> {
         self.creates.len()
     }
 
+    /// The znodes that are created.
+    pub(crate) fn new_paths(&self) -> impl Iterator<Item = &str> {
+        self.creates.iter().map(|it| it.wanted.path)
+    }
+
     /// The existing znodes that get other data, with its length.
     pub(crate) fn new_data(&self) -> impl Iterator<Item = (&str, usize)> {
         self.updates.iter().filter(|it| it.sets_data).map(|it| (it.wanted.path, it.wanted.bytes().len()))

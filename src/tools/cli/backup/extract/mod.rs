@@ -5,9 +5,11 @@
 //! run that was interrupted can simply be repeated. `later` reads what happened after the target.
 
 mod later;
+mod snapshot;
 mod source;
 
 use clap::Args;
+use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::validate::validate;
 use zoo_core::tree::View;
@@ -16,6 +18,7 @@ use zoo_core::wire::txn::TxnRecord;
 use zoo_runtime::client::{Client, Error, ErrorCode};
 
 use self::later::{Later, Mistake};
+use self::snapshot::Snapshot;
 use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
 use super::server_folders::{Folders, unreadable};
@@ -23,7 +26,8 @@ use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::copy::{self, Conflict, Plan};
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_error;
+use crate::common::output::Output;
 use crate::common::progress::ProgressLine;
 use crate::common::units::counted;
 use crate::store::Location;
@@ -46,7 +50,7 @@ Examples:
   zoo-server backup extract /etc/zookeeper/zoo.cfg /app --to-zxid 0x3000001a2 --server zk1:2181
   zoo-server backup extract s3://bucket/zk /app --to-time 2026-12-18T20:00:00Z --server zk1:2181")]
 pub(in crate::cli) struct ExtractArgs {
-    /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://. Or a server's dataDir or zoo.cfg; that server may be running.
+    /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://. Or a server's dataDir or zoo.cfg; that server may be running. Or a snapshot's file.
     #[arg(value_name = "STORE")]
     store: Location,
 
@@ -73,6 +77,9 @@ pub(in crate::cli) struct ExtractArgs {
     overwrite: bool,
 
     #[command(flatten)]
+    output: Output,
+
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -90,6 +97,9 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
     if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
         return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&servers), Some("create it first")));
     }
+    if let Some(snapshot) = Snapshot::at(&args.store) {
+        return from_snapshot(snapshot, args, &client);
+    }
     match Folders::at(&args.store, args.target.timeline)? {
         Some(folders) => from_files(&folders, args, &client),
         None => from_archive(args, &client),
@@ -97,11 +107,11 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
 }
 
 fn from_archive(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
-    let loaded = common::load(&args.store, &args.target, common::tree_options())?;
+    let loaded = common::load(&args.store, &args.target, common::tree_options(), args.output)?;
     let archived = loaded.tree.view();
     check_state(archived, args)?;
     let later = Later::read(&*args.store.open(), loaded.timeline, archived, &args.path);
-    extract(archived, &later.map_err(|error| common::failure(&args.store, &error))?, args, client)
+    extract(archived, Some(&later.map_err(|error| common::failure(&args.store, &error))?), args, client)
 }
 
 fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
@@ -135,13 +145,29 @@ fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<
     files.records(target, |zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(failed)?;
     // The files of a long extraction would keep their disk space.
     drop(files);
-    extract(archived, &later, args, client)
+    extract(archived, Some(&later), args, client)
 }
 
-fn extract(archived: &View, later: &Later<'_>, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+fn from_snapshot(snapshot: Snapshot, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+    let TargetArgs { to_time: None, to_zxid: None, timeline: None } = args.target else {
+        let advice = "leave out --to-time, --to-zxid and --timeline, or name the server's dataDir";
+        return Err(Failure::new(EXIT_CONFIG, "a snapshot has only one state", Some(&args.store), Some(advice)));
+    };
+    let advice = "check it with `zoo-server snapshot verify`; nothing was changed";
+    let tree = snapshot.load().map_err(|error| Failure::new(EXIT_FAILED, error, Some(&args.store), Some(advice)))?;
+    check_state(tree.view(), args)?;
+    extract(tree.view(), None, args, client)
+}
+
+/// `log` is what happened after the archived state, if the source has a log.
+fn extract(archived: &View, log: Option<&Later<'_>>, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+    let (unknown, output) = (Later::default(), args.output);
+    let later = log.unwrap_or(&unknown);
     let reset = match later.mistake {
         _ if args.only_missing => Reset::Skip,
         _ if args.overwrite => Reset::All,
+        // Any change may have followed a deletion.
+        _ if log.is_none() => Reset::Nothing,
         // The application has gone on with the znodes that were not deleted.
         Some(Mistake::Deletion) => Reset::Nothing,
         Some(Mistake::Update) | None => Reset::Originals,
@@ -151,25 +177,30 @@ fn extract(archived: &View, later: &Later<'_>, args: &ExtractArgs, client: &Clie
     let plan = copy::plan(client, wanted.into_iter(), |it, live, conflict| source.decide(it.path, live, conflict));
     let plan = plan.map_err(|error| failed(&error, args))?;
     if later.mistake.is_none() && plan.creates_counters() {
-        print_error(
+        print_error(if log.is_some() {
             "zoo-server: warning: the archive does not show the deletion. Sequence numbers from after its end may be given \
-             out again. If it is only late, run the command once more",
-        );
+             out again. If it is only late, run the command once more"
+        } else {
+            "zoo-server: warning: sequence numbers from after the snapshot may be given out again"
+        });
     }
-    plan.conflicts.iter().for_each(|(path, it)| print_text(&format!("conflict {path}: {}\n", it.reason())));
-    let (servers, summary) =
-        (args.servers.connect_string(), summary(&plan, ephemerals, source.count_later(client, &plan)));
+    plan.conflicts.iter().for_each(|(path, it)| output.text(&format!("conflict {path}: {}\n", it.reason())));
+    let (servers, kept) = (args.servers.connect_string(), source.count_later(client, &plan));
+    let summary = summary(&plan, ephemerals, kept);
+    let print_json = || output.json.then(|| output.json(&to_json(&plan, args, archived.zxid(), ephemerals, kept)));
     if args.dry_run {
-        plan.lines().for_each(|line| print_text(&format!("{line}\n")));
-        print_text(&format!("dry run, nothing was changed. On {servers}, it would {summary}\n"));
+        plan.lines().for_each(|line| output.text(&format!("{line}\n")));
+        output.text(&format!("dry run, nothing was changed. On {servers}, it would {summary}\n"));
+        print_json();
         return check_conflicts(&plan, "would not be restored", &servers);
     }
-    print_text(&format!("on {servers}, about to {summary}\n"));
+    output.text(&format!("on {servers}, about to {summary}\n"));
     copy::apply(client, &plan).map_err(|it| {
         Failure::new(EXIT_FAILED, it.problem, Some(&servers), Some(it.error.as_ref().map_or(REPEAT, advice_for)))
     })?;
+    print_json();
     check_conflicts(&plan, "could not be restored; all other changes are made", &servers)?;
-    print_text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
+    output.text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
     Ok(())
 }
 
@@ -185,6 +216,21 @@ fn summary(plan: &Plan<'_>, ephemerals: usize, later: usize) -> String {
         counted(later, "later znode"),
         counted(plan.conflicts.len(), "conflict"),
     )
+}
+
+fn to_json(plan: &Plan<'_>, args: &ExtractArgs, zxid: Zxid, ephemerals: usize, later: usize) -> Value {
+    let conflict = |(path, conflict): &(&str, Conflict)| json!({ "path": path, "reason": conflict.reason() });
+    json!({
+        "zxid": zxid.to_string(),
+        "dry_run": args.dry_run,
+        "created": Vec::from_iter(plan.new_paths()),
+        "set": Vec::from_iter(plan.new_data().map(|(path, _)| path)),
+        "set_acl": Vec::from_iter(plan.new_acls()),
+        "raised_counters": Vec::from_iter(plan.raised().map(|(path, to)| json!({ "path": path, "to": to }))),
+        "conflicts": Vec::from_iter(plan.conflicts.iter().map(conflict)),
+        "skipped_ephemerals": ephemerals,
+        "later_znodes": later,
+    })
 }
 
 /// Checks that the state is consistent, and has the subtree.

@@ -85,6 +85,7 @@ impl<'a> Source<'a> {
                 Decision::Overwrite
             }
             (Conflict::Differs(_), _) => Decision::Report(Conflict::Differs(match original {
+                Some(_) if self.later.mistake.is_none() => "it was changed after the snapshot",
                 Some(_) => "it was changed after a deletion in this subtree",
                 None => "it was created again, with other data or another ACL",
             })),

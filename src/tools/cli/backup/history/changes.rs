@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
+use serde_json::json;
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::storage::archive::{CLOCK_SKEW_MAX, Stamp};
 use zoo_core::time::WallTime;
@@ -13,25 +14,24 @@ use zoo_core::tree::{Tree, View};
 use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use super::lifetimes::{Action, Cause, Lifetimes};
+use super::line::{Content, Line, State};
 use crate::cli::backup::common::{BATCH_LEN, operations, utc};
-use crate::cli::describe;
 use crate::common::copy::is_within;
-use crate::common::logging::{print_error, print_text};
+use crate::common::logging::print_error;
+use crate::common::output::Output;
 use crate::common::progress::ProgressLine;
 
 /// A longer pause ends a run.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-const ABSENT: &str = "absent";
-
 /// The znodes of the subtree in one state: the `czxid`, the `mzxid`, and the value if values are shown.
-pub(super) type Listing = BTreeMap<String, (Zxid, Zxid, String)>;
+pub(super) type Listing = BTreeMap<String, (Zxid, Zxid, Content)>;
 
 /// A session's changes of one kind.
 struct Run {
     action: Action,
-    /// The options that select the state before the first change.
-    before: String,
+    /// The state before the first change.
+    before: State,
     times: [WallTime; 2],
     paths: [String; 2],
     count: u64,
@@ -40,18 +40,14 @@ struct Run {
 }
 
 impl Run {
-    fn line(&self) -> String {
+    fn print(&self, output: Output) {
         let Self { action, before, times: [began, ended], paths: [first, last], count, .. } = self;
-        let [first, last] = [first, last].map(|path| path.escape_debug());
-        let rest = format!(" ... {last} ({count} changes in {:.1} s)", ended.since(*began).as_secs_f64());
-        let rest = if *count > 1 { &rest } else { "" };
-        line(*began, *action, &format!("{first}{rest}"), before)
+        let rest =
+            format!(" ... {} ({count} changes in {:.1} s)", last.escape_debug(), ended.since(*began).as_secs_f64());
+        let line = Line { time: *began, action: *action, path: first, before: *before };
+        let details = || json!({ "changes": count, "last_path": last, "last_time": utc(*ended) });
+        line.print(output, if *count > 1 { &rest } else { "" }, details);
     }
-}
-
-fn line(time: WallTime, Action { session, verb, cause }: Action, what: &str, before: &str) -> String {
-    let who = if session == SessionId::NONE { "no session".to_owned() } else { format!("session {session}") };
-    format!("{}  {who}  {verb} {what}{}  before it: {before}\n", utc(time), cause.text())
 }
 
 /// Decides from which transaction on the changes are shown. A wrong clock may show too many, but hides none.
@@ -87,6 +83,7 @@ pub(super) struct Changes<'a> {
     timeline: Option<u32>,
     lifetimes: Lifetimes,
     shows_values: bool,
+    output: Output,
     /// The state at `at`, if values are shown.
     tree: Option<Tree>,
     /// In the order of their first changes.
@@ -100,7 +97,7 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    pub(super) fn new(top: &'a str, since: Option<WallTime>, shows_values: bool) -> Self {
+    pub(super) fn new(top: &'a str, since: Option<WallTime>, shows_values: bool, output: Output) -> Self {
         Self {
             top,
             since: Since { time: since, ..Since::default() },
@@ -108,6 +105,7 @@ impl<'a> Changes<'a> {
             timeline: None,
             lifetimes: Lifetimes::default(),
             shows_values,
+            output,
             unclear: None,
             tree: None,
             runs: Vec::new(),
@@ -136,7 +134,7 @@ impl<'a> Changes<'a> {
 
     pub(super) fn listing(&self, view: &View) -> Listing {
         let znodes = view.iter().map(|znode| (&**znode.path(), znode)).filter(|(path, _)| is_within(self.top, path));
-        let value = |path| if self.shows_values { value(view, "set", path) } else { String::new() };
+        let value = |path| if self.shows_values { Content::of(view, "set", path) } else { Content::Absent };
         znodes.map(|(path, it)| (path.to_owned(), (it.stat().czxid, it.stat().mzxid, value(path)))).collect()
     }
 
@@ -147,24 +145,24 @@ impl<'a> Changes<'a> {
         self.at = at.zxid;
         self.since.is_reached = true;
         let cause = if timeline.is_some() { Cause::NewTimeline } else { Cause::Gap };
-        let mut show = |verb, path: &str, before: &str, after: &str| {
+        let mut show = |verb, path: &str, before: &Content, after: &Content| {
             let action = Action { session: SessionId::NONE, verb, cause };
             if self.shows_values {
-                self.print(at.time, action, path, &format!("{before} -> {after}"));
+                self.print(at.time, action, path, [before, after], None);
             } else {
                 self.join(at.time, action, path);
             }
         };
         for (path, (czxid, mzxid, before)) in old {
             match new.get(path).filter(|it| it.0 == *czxid) {
-                None => show("delete", path, before, ABSENT),
+                None => show("delete", path, before, &Content::Absent),
                 Some((_, changed, after)) if changed != mzxid => show("set", path, before, after),
                 Some(_) => {}
             }
         }
         for (path, (czxid, _, after)) in new {
             if old.get(path).is_none_or(|it| it.0 != *czxid) {
-                show("create", path, ABSENT, after);
+                show("create", path, &Content::Absent, after);
             }
         }
         self.timeline = None;
@@ -221,22 +219,28 @@ impl<'a> Changes<'a> {
     fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, found: Option<(Action, Vec<String>)>) {
         let Some(tree) = &mut self.tree else { return };
         let changed = || found.iter().flat_map(|(action, paths)| paths.iter().map(move |path| (*action, path)));
-        let values = |view: &View| Vec::from_iter(changed().map(|(action, path)| value(view, action.verb, path)));
+        let values = |view: &View| Vec::from_iter(changed().map(|(action, path)| Content::of(view, action.verb, path)));
         let before = values(tree.view());
         tree.apply(header, txn, &mut Vec::new());
         for (((action, path), before), after) in changed().zip(before).zip(values(tree.view())) {
-            self.print(header.time, action, path, &format!("{before} -> {after}  zxid {}", header.zxid));
+            self.print(header.time, action, path, [&before, &after], Some(header.zxid));
         }
     }
 
-    fn print(&mut self, time: WallTime, action: Action, path: &str, values: &str) {
-        print_text(&line(time, action, &format!("{}  {values}", path.escape_debug()), &self.before()));
+    fn print(&mut self, time: WallTime, action: Action, path: &str, [old, new]: [&Content; 2], zxid: Option<Zxid>) {
+        let place = zxid.map(|zxid| format!("  zxid {zxid}")).unwrap_or_default();
+        let details =
+            || json!({ "old": old.to_json(), "new": new.to_json(), "zxid": zxid.map(|zxid| zxid.to_string()) });
+        Line { time, action, path, before: self.before() }.print(
+            self.output,
+            &format!("  {old} -> {new}{place}"),
+            details,
+        );
         self.printed += 1;
     }
 
-    fn before(&self) -> String {
-        let timeline = self.timeline.map(|number| format!("--timeline {number} ")).unwrap_or_default();
-        format!("{timeline}--to-zxid {}", self.at)
+    const fn before(&self) -> State {
+        State { timeline: self.timeline, zxid: self.at }
     }
 
     /// Prints the runs, and a last line that ends with `reach`.
@@ -246,24 +250,17 @@ impl<'a> Changes<'a> {
             print_error(format_args!("zoo-server: warning: the clock went back by {seconds:.3} s at {zxid}"));
         }
         self.runs.retain(|run| run.is_shown);
-        self.runs.iter().for_each(|run| print_text(&run.line()));
+        self.runs.iter().for_each(|run| run.print(self.output));
         let found = if self.runs.is_empty() && self.printed == 0 { "no change" } else { "no other change" };
         let since = self.since.time.map(|time| format!(" since {}", utc(time))).unwrap_or_default();
         let unclear = self.unclear.map(|zxid| {
             format!(", but the log does not list the ephemeral znodes of some sessions that ended up to {zxid}")
         });
-        print_text(&format!("{found}{since}{}; {reach}\n", unclear.unwrap_or_default()));
-    }
-}
-
-/// What a change of this kind affects, on one line.
-fn value(view: &View, verb: &str, path: &str) -> String {
-    let Some(znode) = view.znode(path) else { return ABSENT.to_owned() };
-    match znode.data().map(|bytes| (bytes, str::from_utf8(bytes))) {
-        _ if verb == "setAcl" => format!("\"{}\"", describe::acl_text(&view.acl(znode.acl_id()).list)),
-        Some((_, Ok(text))) => format!("{text:?}"),
-        Some((bytes, Err(_))) => format!("\"{}\"", bytes.escape_ascii()),
-        None => "null".to_owned(),
+        let json = json!({
+            "item": "summary", "since": self.since.time.map(utc), "reach": reach,
+            "unlisted_ephemerals_until": self.unclear.map(|zxid| zxid.to_string()),
+        });
+        self.output.result(&format!("{found}{since}{}; {reach}\n", unclear.unwrap_or_default()), &json);
     }
 }
 

@@ -4,6 +4,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use serde::Serialize;
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::pipeline::begins_stepwise_close;
 use zoo_core::tree::View;
@@ -13,7 +14,8 @@ use zoo_core::wire::txn::{CreateKind, Txn, TxnHeader};
 use crate::common::copy::is_within;
 
 /// Why a znode has changed.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize)]
+#[serde(rename_all = "snake_case")]
 pub(super) enum Cause {
     Request,
     SessionExpired,

@@ -2,6 +2,7 @@
 
 mod changes;
 mod lifetimes;
+mod line;
 
 use clap::Args;
 use zoo_core::ids::Zxid;
@@ -17,6 +18,7 @@ use super::common::{self, failure, parse_time, stamp_text};
 use super::server_folders::{Folders, unreadable};
 use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
+use crate::common::output::Output;
 use crate::store::Location;
 
 /// How far back the command looks by default, in milliseconds.
@@ -49,6 +51,8 @@ pub(in crate::cli) struct HistoryArgs {
     /// The timeline, as `backup list` shows it. Default: the last one.
     #[arg(long, value_name = "NUMBER")]
     timeline: Option<u32>,
+    #[command(flatten)]
+    output: Output,
 }
 
 pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
@@ -109,7 +113,7 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Also returns what could not be compared.
     fn run(&self, with_trees: bool) -> Result<(Changes<'a>, Vec<String>), ArchiveError> {
-        let mut changes = Changes::new(&self.args.path, Some(self.since), self.args.values);
+        let mut changes = Changes::new(&self.args.path, Some(self.since), self.args.values, self.args.output);
         let (mut notes, mut previous) = (Vec::new(), None);
         for (first, last) in self.spans.iter().filter_map(|span| Some((span.from?, span.to))) {
             let previous = previous.replace(last);
@@ -186,7 +190,7 @@ fn search_files<'a>(
     let mut files = folders.open(with_tree)?;
     let tree = with_tree.then(|| files.oldest_tree()).transpose()?;
     let from = tree.as_ref().filter(|_| args.values).map_or(files.reach, |tree| tree.view().zxid());
-    let mut changes = Changes::new(&args.path, args.since, args.values);
+    let mut changes = Changes::new(&args.path, args.since, args.values, args.output);
     changes.begin(from, tree);
     let last = files.records(from, |zxid, payload| changes.add(zxid, payload))?;
     let earlier =
