@@ -25,10 +25,11 @@ use super::args::RunArgs;
 use super::configure::{load, log_notices, server_options};
 use super::failure::Failure;
 use super::notify::Notifier;
-use super::summary::{banner, check_text, folders, http_urls, json_banner, members};
+use super::summary::{banner, check_json, check_text, folders, http_urls, json_banner, members};
 use super::supervisor::{RestoreResult, Supervisor};
 use super::{EXIT_CONFIG, EXIT_FAILED, advice, fault, refresh, unprotected};
 use crate::common::logging::{self, print_error, print_text};
+use crate::common::output::Output;
 use crate::common::restart;
 use crate::config::{self, Config};
 use crate::http::{self, HttpServer};
@@ -109,7 +110,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         check_keys(&config, args.allow_unknown_keys)?;
         refresh::check(&config.monitors)?;
         let backup = config.archive.as_ref().map_or_else(|| Ok("off".to_owned()), check_store)?;
-        print_text(&format!("{}\n", check_text(&config, &backup)));
+        Output { json: args.json }.result(&format!("{}\n", check_text(&config, &backup)), &check_json(&config, &backup));
         return Ok(None);
     }
     wait_for_predecessor(&config)?;

@@ -1033,3 +1033,40 @@ def test_links_to_the_other_consoles(browser, new_ensemble):
         browser.wait_text("h1", "No contact")
         shoot(browser, "offline")
         assert browser.run("[...document.querySelectorAll('.advice a')].map((node) => node.href)") == [url(ensemble[2]), url(ensemble[3])]
+
+
+@pytest.mark.chromium
+def test_ending_a_session_and_finding_the_memory(browser, new_ensemble):
+    ensemble = with_consoles(new_ensemble, ["zoo"] * 3, "loopback")
+    for member in ensemble.members.values():
+        member.keys["DigestAuthenticationProvider.superDigest"] = digest_id("super:secret")
+    ensemble.start()
+    server, holder, other = ensemble[1], connect(ensemble[2]), connect(ensemble[1])
+    wait_for("the console serves", lambda: outcome(server) == "OK")
+    create(holder, "/lock", flags=EPHEMERAL)
+    create(holder, "/data", bytes(20_000))
+    create(holder, "/huge", bytes(1_000_000))
+    create_all(holder, ["/empty", *(f"/empty/{number}" for number in range(1000))])
+    other.sync()
+    with watched(browser, server, expected=r"status of 40[13] .*/commands/end_session"):
+        browser.open(url(server, "#top"))
+        browser.wait_text("[aria-label='Nearly full'] td", "data (1 MiB)")
+        browser.click("button", "Largest subtrees")
+        browser.wait_text("[aria-label='Largest subtrees'] td", "/data")
+        shoot(browser, "memory")
+        tops = [path.split("/")[1] for path in browser.texts("[aria-label='Largest subtrees'] td:first-child")]
+        assert [name for name in dict.fromkeys(tops) if name in ("huge", "empty", "data")] == ["huge", "empty", "data"]
+
+        browser.open(tree(server, "/lock"))
+        browser.click("dd a", hex(holder.session))
+        browser.click("button", "End session")
+        browser.click("[type=submit]")
+        browser.wait_text(".problem", "super")
+        shoot(browser, "end-session")
+        assert holder.exists("/lock")
+        browser.click("dialog button", "Log in")
+        log_in(browser, "super", "secret")
+        browser.click("[type=submit]")
+        browser.wait_text("p", "The session has ended.")
+        browser.wait_text(".empty", "owns no ephemeral")
+        assert other.sync() == 0 and not other.exists("/lock")

@@ -6,6 +6,7 @@ import re
 import shutil
 from pathlib import Path
 
+from tests.system.admin.test_dev import User
 from tests.system.backup.helpers import write
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
@@ -94,6 +95,19 @@ def test_the_commands_for_a_data_folder(start_server, tmp_path):
     certificates = result("certs", "zk1", "--out", tmp_path)
     assert [it["folder"] for it in certificates["members"]] == [str(tmp_path / "zk1")]
     assert certificates["config"] == (tmp_path / "zoo.cfg").read_text().splitlines()
+
+
+def test_the_actions_of_dev(temp_folder, cleanup):
+    user = User(Path(temp_folder), cleanup)
+    process = user.start("--members", "1")
+
+    def act(*words):
+        return result("dev", *words, env=user.environment)
+
+    assert act("env") == {"ZOO_CONNECT": user.environment["ZOO_CONNECT"], "ZOO_DEV_DIR": str(user.folder)}
+    assert [(it["id"], it["pid"]) for it in act("list")["members"]] == [(1, *user.pids())]
+    assert act("kill", 1) == {"changed": [1], "leader": None}
+    assert act("quit") == {} and process.wait() == 0
 
 
 def test_the_commands_for_a_member(new_ensemble):

@@ -35,6 +35,9 @@ const post = (name, fields) => call(`console/api/${name}`, "POST", new URLSearch
 /** Runs an admin command that only reads. */
 const command = (name, query) => call(`commands/${name}?${new URLSearchParams(query)}`, "GET");
 
+/** Runs an admin command that changes something. */
+const postCommand = (name, fields) => call(`commands/${name}`, "POST", JSON.stringify(fields));
+
 /** Who the user is, and how the user can log in. An expired login is dropped. */
 const identity = () => api("identity").catch((error) => (error.code === "LOGIN_EXPIRED" ? api("identity") : Promise.reject(error)));
 

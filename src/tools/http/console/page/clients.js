@@ -55,10 +55,27 @@ function whereIs({ address, member, silent }) {
 /** The other members that may have a session's connection. */
 const otherHosts = ({ member, silent }) => [member, ...silent].map(memberOf).filter((found) => found && !found.isSelf);
 
+function endSessionDialog(session, done) {
+  openDialog({
+    title: "End this session?",
+    action: "End session",
+    isDangerous: true,
+    content: [
+      h("p.muted.code", null, session),
+      h("p", null, "Its client is disconnected, and learns that the session has expired. Its ephemeral znodes are deleted, so its locks pass on."),
+      h("p.muted", null, "Only the super user may do this."),
+    ],
+    submit: () => postCommand("end_session", { session }).then(done),
+  });
+}
+
 function sessionView() {
-  let [id, owner, failure] = [null, null, null];
-  const [title, client, remote] = [h("span.code"), h("p.muted"), h("p.notice")];
-  const { reload, refresh } = loader(() => api("owner", { id }), (loaded, error) => (([owner, failure] = [loaded, error]), render()));
+  let [id, user, owner, failure, isEnded] = [null, null, null, null, false];
+  const [title, actions, client, remote] = [h("span.code"), h("div.actions"), h("p.muted"), h("p.notice")];
+  const { reload, refresh } = loader(async () => {
+    user = await identity().catch(() => null);
+    return api("owner", { id });
+  }, (loaded, error) => (([owner, failure] = [loaded, error]), render()));
   const ephemerals = pagedList({
     label: "Filter ephemerals",
     load: (page) => api("session", { ...page, id }),
@@ -72,18 +89,26 @@ function sessionView() {
     nothing: "The session has no watch on this server.",
   });
   const element = h("div.stack", null,
-    h("div.heading", null, h("h2", null, "Session ", title), h("a", { href: link("sessions") }, "All sessions")), client,
+    h("div.heading", null, h("h2", null, "Session ", title), actions), client,
     card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, remote, watches.element));
 
   function render() {
-    const hosts = owner ? otherHosts(owner) : [];
-    patch(client, (owner || failure) && `Client: ${failure?.message ?? whereIs(owner)}`);
+    const hosts = owner && !isEnded ? otherHosts(owner) : [];
+    patch(actions, h("a", { href: link("sessions") }, "All sessions"),
+      user?.mayWrite && !isEnded && button("End session", () => endSessionDialog(id, ended), "caution"));
+    patch(client, isEnded ? "The session has ended." : (owner || failure) && `Client: ${failure?.message ?? whereIs(owner)}`);
     patch(remote, hosts.length > 0 && ["Only the server of its client knows its watches. See ", consoleList(hosts, link("session", { id })), "."]);
     watches.element.hidden = hosts.length > 0;
   }
 
+  function ended() {
+    isEnded = true;
+    render();
+    [ephemerals, watches].forEach((list) => list.reload());
+  }
+
   function open(parameters) {
-    [id, owner, failure] = [parameters.get("id"), null, null];
+    [id, owner, failure, isEnded] = [parameters.get("id"), null, null, false];
     title.textContent = id;
     [ephemerals, watches].forEach((list) => list.reset());
     reload();

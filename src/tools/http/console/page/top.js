@@ -62,8 +62,9 @@ function topView() {
   function subtreeTable() {
     // A single znode without data is no subtree that anyone looks for.
     const rows = top.subtrees.filter((row) => row.bytes > 0 || row.znodes > 1).filter((row) => !/^\/zookeeper(\/|$)/.test(row.path));
-    const columns = [PATH, { title: "Znodes", isNumber: true, cell: (row) => count(row.znodes) }, { title: "Data", isNumber: true, cell: (row) => size(row.bytes) }];
-    return [table(ranking, columns, rows), rows.length === 0 && empty("The tree has no data.")];
+    const figure = (title, key, format) => ({ title, isNumber: true, sorted: key === "memory", cell: (row) => format(row[key]) });
+    const columns = [PATH, figure("Memory", "memory", size), figure("Znodes", "znodes", count), figure("Data", "bytes", size)];
+    return [table(ranking, columns, rows.sort((one, other) => other.memory - one.memory)), rows.length === 0 && empty("The tree has no data.")];
   }
 
   function rankingCard() {
@@ -91,7 +92,7 @@ function topView() {
 
   const nearlyFullCard = () => card("Nearly full", null, table("Nearly full", [
     PATH,
-    { title: "Limit", cell: (row) => (row.warning === "sequence_high" ? "sequence numbers" : `list of children (${size(row.max)})`) },
+    { title: "Limit", cell: (row) => ({ sequence_high: "sequence numbers", list_long: `list of children (${size(row.max)})`, value_large: `data (${size(row.max)})` })[row.warning] },
     { title: "Used", isNumber: true, cell: (row) => `${Math.floor((100 * row.used) / row.max)} %` },
   ], top.nearly_full));
 
