@@ -22,9 +22,10 @@ impl Failure {
         Self { problem: problem.to_string(), place, advice: advice.map(str::to_owned), code }
     }
 
-    /// Replaces the advice.
-    pub(super) fn with_advice(self, advice: &str) -> Self {
-        Self { advice: Some(advice.to_owned()), ..self }
+    /// Adds a sentence to the advice.
+    pub(super) fn with_advice(self, more: &str) -> Self {
+        let advice = self.advice.map_or_else(|| more.to_owned(), |advice| format!("{advice}. {more}"));
+        Self { advice: Some(advice), ..self }
     }
 
     /// Formats the problem, the location and the advice on separate lines.

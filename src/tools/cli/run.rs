@@ -110,7 +110,8 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         check_keys(&config, args.allow_unknown_keys)?;
         refresh::check(&config.monitors)?;
         let backup = config.archive.as_ref().map_or_else(|| Ok("off".to_owned()), check_store)?;
-        Output { json: args.json }.result(&format!("{}\n", check_text(&config, &backup)), &check_json(&config, &backup));
+        Output { json: args.json }
+            .result(&format!("{}\n", check_text(&config, &backup)), &check_json(&config, &backup));
         return Ok(None);
     }
     wait_for_predecessor(&config)?;

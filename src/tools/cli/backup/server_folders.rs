@@ -20,8 +20,8 @@ use crate::common::output::Output;
 use crate::config;
 use crate::store::Location;
 
-const NO_CONFIG: &str = "this file was read as a zoo.cfg; correct it, or name a dataDir or an archive. `backup extract` also \
-                         reads a snapshot, if its file is named snapshot.ZXID";
+const NO_CONFIG: &str =
+    "This file was read as a zoo.cfg. Only `backup extract` reads a snapshot, whose file must be named snapshot.ZXID";
 
 /// Where a server keeps its files.
 pub(super) struct Folders {
