@@ -239,7 +239,7 @@ mod tests {
     fn the_banner_is_json_when_the_log_is() {
         let config = config(&[("dataDir", "/d")]).unwrap();
         let line = json_banner(&config, "10.0.0.1:5".parse().unwrap(), None, &[]);
-        let line: serde_json::Value = serde_json::from_str(&line).unwrap();
+        let line: Value = serde_json::from_str(&line).unwrap();
         assert_eq!((line["address"].as_str(), line["data"].as_str()), (Some("10.0.0.1:5"), Some("/d/zoo-1")));
         assert_eq!((line["level"].as_str(), line["message"].as_str()), (Some("INFO"), Some("server started")));
     }

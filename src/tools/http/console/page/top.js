@@ -64,7 +64,7 @@ function topView() {
     const rows = top.subtrees.filter((row) => row.bytes > 0 || row.znodes > 1).filter((row) => !/^\/zookeeper(\/|$)/.test(row.path));
     const figure = (title, key, format) => ({ title, isNumber: true, sorted: key === "memory", cell: (row) => format(row[key]) });
     const columns = [PATH, figure("Memory", "memory", size), figure("Znodes", "znodes", count), figure("Data", "bytes", size)];
-    return [table(ranking, columns, rows.sort((one, other) => other.memory - one.memory)), rows.length === 0 && empty("The tree has no data.")];
+    return [table(ranking, columns, rows), rows.length === 0 && empty("The tree has no data.")];
   }
 
   function rankingCard() {
