@@ -843,7 +843,7 @@ def test_deleting_a_subtree(browser, new_ensemble):
         assert client.sync() == 0 and sorted(client.children("/")) == ["jobs-2", "zookeeper"]
 
 
-@pytest.mark.parametrize("leader", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
+@pytest.mark.parametrize("leader", ["zoo", pytest.param("apache", marks=[pytest.mark.apache, pytest.mark.full])])
 def test_the_batches_of_a_deletion(new_ensemble, leader):
     ensemble = with_consoles(new_ensemble, ["zoo", leader], "loopback")
     assert ensemble.start() == 2
