@@ -26,8 +26,20 @@ pub fn lines(text: &str) -> Cow<'_, str> {
     escaped(text, |letter| letter != '\n' && is_unsafe(letter))
 }
 
+/// Whether `text` is printable ASCII that needs no escape, even in JSON. This is much faster than a look at each character.
+#[inline]
+pub fn is_plain(text: &str) -> bool {
+    // A fold over a fixed length has no branch, so the compiler checks all its bytes at once.
+    let is_plain = |all: bool, byte: &u8| all & matches!(byte, b' '..=b'~') & (*byte != b'"') & (*byte != b'\\');
+    let is_block_plain = |block: &[u8; 16]| block.iter().fold(true, is_plain);
+    match text.as_bytes().last_chunk() {
+        Some(last) => is_block_plain(last) && text.as_bytes().as_chunks().0.iter().all(is_block_plain),
+        None => text.as_bytes().iter().fold(true, is_plain),
+    }
+}
+
 fn escaped(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
-    if !text.contains(&needs_escape) {
+    if is_plain(text) || !text.contains(&needs_escape) {
         return text.into();
     }
     let mut shown = String::new();
@@ -39,4 +51,19 @@ fn escaped(text: &str, needs_escape: impl Fn(char) -> bool) -> Cow<'_, str> {
         }
     }
     shown.into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_character_that_needs_an_escape_is_found_at_every_place() {
+        for (before, after) in (0..36).flat_map(|before| (0..36).map(move |after| (before, after))) {
+            for middle in ["~", " ", "\"", "\\", "\n", "\u{7f}", "\u{9b}"] {
+                let text = format!("{}{middle}{}", "a".repeat(before), "a".repeat(after));
+                assert_eq!(is_plain(&text), matches!(middle, "~" | " "), "{text:?}");
+            }
+        }
+    }
 }

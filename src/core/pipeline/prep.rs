@@ -12,8 +12,10 @@ mod keeper;
 
 use std::borrow::Cow;
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
+
+use foldhash::fast::FixedState;
 
 pub use self::counter::COUNTING_CHILD;
 use self::keeper::Descendants;
@@ -29,6 +31,7 @@ use crate::tree::{AclEntry, AclId, View};
 use crate::wire::acl::{AclList, Id, Perms};
 use crate::wire::create_mode::CreateMode;
 use crate::wire::error_code::ErrorCode;
+use crate::wire::keeper::KeeperWrite;
 use crate::wire::multi::MultiOp;
 use crate::wire::op::OpCode;
 use crate::wire::path::is_valid as is_valid_path;
@@ -113,7 +116,11 @@ pub(super) struct Prep<'p> {
     /// How many more bytes of ACLs this request may use.
     acl_bytes_left: usize,
     /// In a multi: the znodes that its earlier operations have changed, by path. A deleted znode maps to `None`.
-    pending: Option<BTreeMap<String, Option<Pending>>>,
+    pending: Option<HashMap<String, Option<Pending>, FixedState>>,
+    /// The same paths in order, so that a recursive delete finds those of its subtree. Paths are added only while one of
+    /// those remains to be prepared.
+    sorted: BTreeSet<String>,
+    recursive_deletes_left: usize,
     /// Whether the request's path was null and has been replaced with the empty path.
     pub(super) is_path_null: bool,
     /// Whether operations that add data are rejected for lack of memory.
@@ -139,6 +146,8 @@ impl<'p> Prep<'p> {
             check_cache: CheckCache::default(),
             acl_bytes_left: options.txn_bytes_max,
             pending: None,
+            sorted: BTreeSet::new(),
+            recursive_deletes_left: 0,
             is_path_null: false,
             refuses_growth: false,
             exceeded: Cell::new(None),
@@ -151,7 +160,9 @@ impl<'p> Prep<'p> {
         ops: &[MultiOp<'a>],
         request_len: usize,
     ) -> Result<Vec<SubTxn<'a>>, FailedMulti<'a>> {
-        self.pending = Some(BTreeMap::new());
+        self.pending = Some(HashMap::with_capacity_and_hasher(ops.len(), FixedState::with_seed(self.view.hash(b""))));
+        let is_recursive = |op: &&MultiOp<'_>| matches!(op, MultiOp::KeeperWrite(KeeperWrite::RemoveRecursive(_)));
+        self.recursive_deletes_left = ops.iter().filter(is_recursive).count();
         let mut subs = Vec::with_capacity(ops.len());
         let mut descendants = Descendants::new(self.options, request_len);
         while let Some(op) = ops.get(subs.len()) {
@@ -233,8 +244,8 @@ impl<'p> Prep<'p> {
             // As in Apache, a plain create request ignores the container flag and creates a persistent znode.
             _ => CreateKind::Persistent,
         };
-        if let (Some(pending), Some(parent)) = (&mut self.pending, parent_pending) {
-            pending.insert(parent_path.to_owned(), Some(parent));
+        if parent_pending.is_some() {
+            self.set_pending(parent_path, parent_pending);
             let entry = if acl == AclList::OPEN {
                 Arc::clone(self.view.acl(AclId::OPEN))
             } else {
@@ -254,7 +265,7 @@ impl<'p> Prep<'p> {
                 data_len: request.data.map_or(0, <[u8]>::len),
                 acl: entry,
             };
-            pending.insert(path.clone().into_owned(), Some(created));
+            self.set_pending(&path, Some(created));
         }
         Ok(Txn::Create(CreateTxn { path, data: request.data, acl, kind, parent_cversion }))
     }
@@ -436,8 +447,14 @@ impl<'p> Prep<'p> {
     }
 
     fn set_pending(&mut self, path: &str, znode: Option<Pending>) {
-        if let Some(pending) = &mut self.pending {
+        let Some(pending) = &mut self.pending else { return };
+        if let Some(known) = pending.get_mut(path) {
+            *known = znode;
+        } else {
             pending.insert(path.to_owned(), znode);
+            if self.recursive_deletes_left > 0 {
+                self.sorted.insert(path.to_owned());
+            }
         }
     }
 }

@@ -7,12 +7,16 @@
 //!
 //! [`begin`] does the same, but stops a list or a `multiRead` after one slice of work. [`Unfinished`] does the rest.
 //!
-//! Answering getData, exists or getChildren allocates memory only when the output buffer must grow.
+//! Answering getData, exists or getChildren allocates memory only when the output buffer must grow, or for the
+//! [`ListCache`].
 
+mod cache;
 mod catch_up;
+mod draft;
 mod keeper;
 mod list;
 mod multi;
+mod names;
 mod unfinished;
 
 use std::borrow::Cow;
@@ -21,6 +25,7 @@ use std::sync::Arc;
 
 use thiserror::Error;
 
+pub use self::cache::ListCache;
 use self::keeper::KEEPER_PREFIX;
 pub use self::keeper::{Dialect, KeeperOffer};
 pub use self::multi::{multi_read_bytes, multi_read_has_watches};
@@ -96,10 +101,13 @@ pub fn answer(
 ) -> ErrorCode {
     /// The slices only bound how far a reply can exceed its limit.
     const SLICE_BYTES: usize = 64 << 10;
-    match begin(view, options, watches, requester, SLICE_BYTES, RequestHeader { xid, op }, body, out) {
+    let lists = &mut ListCache::new(0);
+    match begin(view, options, watches, lists, requester, SLICE_BYTES, RequestHeader { xid, op }, body, out) {
         Begun::Answered(outcome) => outcome.err,
         Begun::Unfinished(mut unfinished) => loop {
-            if let Some((frame, outcome)) = unfinished.resume(view, options, watches, requester, body, SLICE_BYTES) {
+            if let Some((frame, outcome)) =
+                unfinished.resume(view, options, watches, lists, requester, body, SLICE_BYTES)
+            {
                 if outcome.err != ErrorCode::OK {
                     unfinished.remove_watch(watches, requester.watcher);
                 }
@@ -164,6 +172,7 @@ pub fn begin(
     view: &View,
     options: &auth::Options,
     watches: &mut WatchTable,
+    lists: &mut ListCache,
     requester: &Requester<'_>,
     slice_bytes: usize,
     header @ RequestHeader { xid, op }: RequestHeader,
@@ -177,7 +186,7 @@ pub fn begin(
     if matches!(op, OpCode::GET_CHILDREN | OpCode::GET_CHILDREN2 | OpCode::GET_EPHEMERALS | OpCode::MULTI_READ)
         || op.is_keeper_read()
     {
-        return answer.begin(header, body, slice_bytes, out);
+        return Answer { lists: Some(lists), ..answer }.begin(header, body, slice_bytes, out);
     }
     let start = out.len();
     let mut err = ErrorCode::OK;
@@ -270,6 +279,7 @@ struct Answer<'a> {
     watches: &'a mut WatchTable,
     requester: &'a Requester<'a>,
     check_cache: CheckCache,
+    lists: Option<&'a mut ListCache>,
 }
 
 impl<'a> Answer<'a> {
@@ -280,7 +290,7 @@ impl<'a> Answer<'a> {
         watches: &'a mut WatchTable,
         requester: &'a Requester<'a>,
     ) -> Self {
-        Self { view, options, watches, requester, check_cache: CheckCache::default() }
+        Self { view, options, watches, requester, check_cache: CheckCache::default(), lists: None }
     }
 
     fn body(&mut self, op: OpCode, body: &mut Reader<'_>, out: &mut Vec<u8>) -> Result<(), ReadError> {
@@ -410,9 +420,11 @@ impl<'a> Answer<'a> {
             let watches = watches.map(|(path, list)| UncheckedWatch { path: path.into(), list, seen });
             return self.begin_catch_up(header, watches.collect(), slice_bytes, out);
         }
-        for (path, list) in watches {
-            if let Some(event) = self.restore(path, list, seen) {
-                put_event_frame(out, event, path, NO_ZXID);
+        for (paths, list) in lists {
+            for path in self.view.prefetching(paths.iter().map(|path| &**path)) {
+                if let Some(event) = self.restore(path, list, seen) {
+                    put_event_frame(out, event, path, NO_ZXID);
+                }
             }
         }
         Begun::Answered(self.confirm(header, ErrorCode::OK.into(), out))

@@ -15,6 +15,7 @@ use super::{Done, Pipeline, Sink};
 use crate::ids::SessionId;
 use crate::session::PARTLY_CLOSED_MS;
 use crate::time::WallTime;
+use crate::tree::sort_by_text;
 use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::txn::{SubTxn, Txn, TxnHeader};
@@ -59,10 +60,10 @@ impl Pipeline {
             if len > self.close_paths_bytes_max() && !paths.is_empty() {
                 break;
             }
-            paths.push(path.to_owned());
+            paths.push(path);
         }
-        paths.sort_unstable();
-        paths
+        sort_by_text(&mut paths, |path| path);
+        paths.into_iter().map(str::to_owned).collect()
     }
 }
 

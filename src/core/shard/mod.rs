@@ -45,8 +45,9 @@ use std::mem;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
-use crate::pipeline::read::KeeperOffer;
+use crate::pipeline::read::{KeeperOffer, ListCache};
 use crate::replica::message::{CloseReason, ConnectionId, ServingState, ShardBatch, ToShard};
 use crate::time::Instant;
 use crate::tree::Version;
@@ -72,6 +73,9 @@ use stats::{Sampler, Turn};
 /// Size of a frame's length prefix. Apache's size metrics exclude it.
 const LENGTH_FIELD_LEN: usize = 4;
 
+/// A cached list that nobody reads stays for this long, and at most twice as long.
+const LISTS_KEPT: Duration = Duration::from_secs(10);
+
 /// See the module documentation.
 pub struct Shard {
     number: u8,
@@ -89,6 +93,9 @@ pub struct Shard {
     lease: LeaseCopy,
     version: Version,
     watches: WatchTable,
+    lists: ListCache,
+    /// When `lists` last forgot those that nobody reads.
+    lists_swept: Instant,
     /// The reads whose responses are being built in slices.
     long_reads: LongReads,
     connections: Slots<Connection>,
@@ -115,6 +122,7 @@ impl Shard {
         clock: Rc<dyn Clock>,
         (serving_state, version): (ServingState, Version),
     ) -> Self {
+        let memory = Rc::new(MemoryUsage::new(&options, shared.clone()));
         Self {
             number,
             serving_state,
@@ -125,6 +133,8 @@ impl Shard {
             lease: LeaseCopy::new(serving_state),
             version,
             watches: WatchTable::new(options.hash_seed),
+            lists: ListCache::new(memory.cached_bytes_max()),
+            lists_swept: clock.now(),
             long_reads: LongReads::new(number, shared.clone()),
             connections: Slots::default(),
             clients: Clients::new(options.share_bytes, shared.clone()),
@@ -132,7 +142,7 @@ impl Shard {
             closed: Vec::new(),
             schedule: Schedule::default(),
             outgoing: ShardBatch::default(),
-            memory: Rc::new(MemoryUsage::new(&options, shared.clone())),
+            memory,
             turn: Turn::default(),
             stats: ShardStats::default(),
             sampler: Sampler::new(options.hash_seed ^ u64::from(number), clock.now()),
@@ -208,6 +218,25 @@ impl Shard {
     /// The watches. A watcher's number is its connection's slot.
     pub const fn watches(&self) -> &WatchTable {
         &self.watches
+    }
+
+    /// Whether the server has no other shard.
+    pub fn is_alone(&self) -> bool {
+        self.shared.shards() == 1
+    }
+
+    /// The memory of the cached lists.
+    pub const fn cached_list_bytes(&self) -> usize {
+        self.lists.bytes()
+    }
+
+    /// Adapts the cache of lists to the free memory, and to what clients read.
+    fn trim_lists(&mut self, now: Instant) {
+        self.lists.limit(self.memory.cached_bytes_max());
+        if now.since(self.lists_swept) >= LISTS_KEPT {
+            self.lists.forget_unused();
+            self.lists_swept = now;
+        }
     }
 
     /// All connections, by slot.

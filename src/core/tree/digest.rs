@@ -10,6 +10,7 @@
 use std::collections::VecDeque;
 
 use crc32fast::Hasher;
+use smallvec::SmallVec;
 
 use super::stat::StatPersisted;
 use crate::ids::Zxid;
@@ -20,6 +21,8 @@ pub const HISTORY_INTERVAL: i64 = 128;
 pub const HISTORY_MAX: usize = 1024;
 /// The bytes of a stat that a digest covers.
 const STAT_LEN: usize = 60;
+/// Hashing this much data again is faster than combining two CRCs.
+const REHASHED_BYTES_MAX: usize = 1024;
 
 /// A sum of znode digests, in two variants. Apache hashes a path in the JVM's default charset. Before Java 18, that is
 /// ASCII unless the locale says otherwise, and every other character becomes `?`.
@@ -39,12 +42,25 @@ impl Sum {
     }
 }
 
-/// Converts a znode's `digest` to the ASCII variant. A CRC is linear, so the data need not be read again.
+/// Converts a znode's `digest` to the ASCII variant.
 #[cold]
-pub(super) fn to_ascii(digest: u32, path: &str, data_len: usize) -> u32 {
-    let ascii: Vec<_> = path.chars().map(|letter| if letter.is_ascii() { letter as u8 } else { b'?' }).collect();
-    let mut hasher = Hasher::new_with_initial(crc32fast::hash(path.as_bytes()) ^ crc32fast::hash(&ascii));
-    hasher.combine(&Hasher::new_with_initial_len(digest, (data_len + STAT_LEN) as u64));
+pub(super) fn to_ascii(digest: u32, path: &str, data: &[u8], stat: &StatPersisted) -> u32 {
+    let (mut ascii, mut len) = (SmallVec::<[u8; 256]>::from_slice(path.as_bytes()), 0);
+    let bytes = ascii.as_mut_slice();
+    for byte in path.bytes() {
+        bytes[len] = if byte.is_ascii() { byte } else { b'?' };
+        // A character has one byte that does not begin with the bits 10.
+        len += usize::from(byte >> 6 != 0b10);
+    }
+    let mut hasher = Hasher::new();
+    hasher.update(&bytes[..len]);
+    if data.len() <= REHASHED_BYTES_MAX {
+        hasher.update(data);
+        return node_digest(hasher.finalize(), stat);
+    }
+    // A CRC is linear, so the data need not be read again.
+    let mut hasher = Hasher::new_with_initial(crc32fast::hash(path.as_bytes()) ^ hasher.finalize());
+    hasher.combine(&Hasher::new_with_initial_len(digest, (data.len() + STAT_LEN) as u64));
     hasher.finalize()
 }
 
@@ -145,8 +161,10 @@ mod tests {
         }
         all.extend((-9_i64).to_be_bytes());
         assert_eq!(node_digest(prefix_crc("/a", Some(b"data")), &stat), crc32fast::hash(&all));
-        let digest = |path| node_digest(prefix_crc(path, Some(b"data")), &stat);
-        assert_eq!(to_ascii(digest("/ä/b€"), "/ä/b€", 4), digest("/?/b?"));
+        for data in [&b"data"[..], &[7; REHASHED_BYTES_MAX + 1]] {
+            let digest = |path| node_digest(prefix_crc(path, Some(data)), &stat);
+            assert_eq!(to_ascii(digest("/ä/b€"), "/ä/b€", data, &stat), digest("/?/b?"));
+        }
         assert_eq!(prefix_crc("/", None), 0, "the root counts as the empty path");
         assert!(is_excluded("/zookeeper/config") && !is_excluded("/zookeeper") && !is_excluded("/zookeeper2"));
     }

@@ -13,6 +13,7 @@
 //! | [`writer`](self) | `Tree`: applies each kind of transaction |
 //! | [`view`](self) | `View`, `Version`, and `Walk`, a resumable iteration over a version |
 //! | [`succession`](self) | whether one state can be a successor of another |
+//! | `listing` | `Listing`: the paths of a list in portions, and whether each has changed |
 //! | [`load`](self) | `Loader`: builds a tree from a snapshot |
 //! | `defragment` | moves the znodes that remain after a cleanup, so that the memory returns to the kernel |
 //! | [`znode`](self) | `Znode`; its stored metadata is in the `stat` module |
@@ -47,6 +48,7 @@ mod defragment;
 pub mod digest;
 pub mod ephemeral_type;
 mod ip_range;
+mod listing;
 mod load;
 mod map;
 mod prefetch;
@@ -66,10 +68,12 @@ mod znode;
 pub use acl_table::{AclEntry, AclId};
 pub use defragment::Defragmentation;
 pub use ip_range::IpRange;
+pub use listing::{Listing, Portion, Stamp};
 pub use load::{Both, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, Cursor, HeapStats, SharedBytes, SharedStr};
 pub use prefetch::guess_path;
 pub use recent::{RecentChange, RecentChanges};
+pub use sort::sort_by_text;
 pub use stat::StatPersisted;
 pub use subtrees::LARGE;
 pub use succession::Outline;

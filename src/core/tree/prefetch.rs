@@ -53,7 +53,9 @@ impl View {
         let next_group = move || {
             let mut group = [""; AHEAD_MAX];
             let len = group.iter_mut().zip(&mut paths).map(|(place, path)| *place = path).count();
-            self.prefetch(&group.map(|path| &path.as_bytes()[..path.len().min(PATH_LEN_MAX)])[..len]);
+            if len > 1 && self.exceeds_caches() {
+                self.prefetch(&group.map(|path| &path.as_bytes()[..path.len().min(PATH_LEN_MAX)])[..len]);
+            }
             (len > 0).then(|| group.into_iter().take(len))
         };
         std::iter::from_fn(next_group).flatten()
@@ -69,11 +71,15 @@ impl View {
     pub(super) fn prefetch_multi(&self, subs: &[SubTxn<'_>]) {
         let Some(group) = subs.first_chunk::<AHEAD_MAX>().filter(|_| self.exceeds_caches()) else { return };
         let paths = group.each_ref().map(|sub| match &sub.txn {
-            Txn::Create(create) => create.path.as_bytes(),
-            Txn::Delete { path } | Txn::SetData { path, .. } => path.as_bytes(),
-            _ => &[],
+            Txn::Create(create) => &create.path[..create.path.floor_char_boundary(PATH_LEN_MAX)],
+            Txn::Delete { path } | Txn::SetData { path, .. } => &path[..path.floor_char_boundary(PATH_LEN_MAX)],
+            _ => "",
         });
-        self.prefetch(&paths.map(|path| &path[..path.len().min(PATH_LEN_MAX)]));
+        if matches!(group[0].txn, Txn::Create(_) | Txn::Delete { .. }) {
+            self.prefetch_siblings(&paths);
+        } else {
+            self.prefetch(&paths.map(str::as_bytes));
+        }
     }
 
     /// Prefetches for the first [`AHEAD_MAX`] of `writes`. Each is the operation and the body of a request or transaction.

@@ -4,6 +4,7 @@
 use std::cmp::Reverse;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::acl_table::{AclEntry, AclId, AclTable};
 use super::digest::Sum;
@@ -11,7 +12,7 @@ use super::ephemeral_type::OwnerKind;
 use super::map::{AHEAD_MAX, Cursor, Entry, Map, Pin, SharedStr, hash_bytes, prefetch_value};
 use super::quota::way_to;
 use super::recent::RecentChanges;
-use super::znode::{Descendants, LISTED_BYTES, Listed, Owner, Znode};
+use super::znode::{Descendants, Listed, Owner, Znode};
 use crate::ids::{SessionId, Zxid};
 use crate::wire::session_key::{KeyStage, SessionKey};
 
@@ -21,6 +22,10 @@ pub const ZNODE_BYTES: u64 = 160;
 /// A readable state of the tree.
 pub struct View {
     pub(super) seed: u64,
+    /// Tells the trees of a process apart. Each numbers its versions from 1.
+    pub(super) tree: u64,
+    /// False in the writer's own view.
+    pub(super) is_frozen: bool,
     pub(super) nodes: Map<Znode>,
     pub(super) owners: Map<Owner>,
     pub(super) containers: Map<Listed>,
@@ -42,8 +47,11 @@ pub struct View {
 
 impl View {
     pub(super) fn new(seed: u64, recent: Option<RecentChanges>) -> Self {
+        static TREES: AtomicU64 = AtomicU64::new(0);
         Self {
             seed,
+            tree: TREES.fetch_add(1, Ordering::Relaxed),
+            is_frozen: false,
             nodes: Map::new(),
             owners: Map::new(),
             containers: Map::new(),
@@ -65,6 +73,7 @@ impl View {
     /// version, which keeps the version's map nodes from being freed.
     pub(super) fn share(&self) -> Self {
         Self {
+            is_frozen: true,
             nodes: self.nodes.share(),
             owners: self.owners.share(),
             containers: self.containers.share(),
@@ -189,31 +198,6 @@ impl View {
         hash_bytes(self.seed, text)
     }
 
-    /// The paths of a session's ephemerals, in no particular order.
-    pub fn ephemerals(&self, session: SessionId) -> impl Iterator<Item = &str> {
-        self.owners.get(self.seed, &session).into_iter().flat_map(|owner| owner.paths.iter()).map(|path| &*path.0)
-    }
-
-    /// Like [`Znode::visit_children`], for the paths of a session's ephemerals.
-    pub fn visit_ephemerals(
-        &self,
-        session: SessionId,
-        from: Option<&Cursor>,
-        mut bytes: usize,
-        mut visit: impl FnMut(&str),
-    ) -> Option<Cursor> {
-        let paths = &self.owners.get(self.seed, &session)?.paths;
-        let mut paths = from.map_or_else(|| paths.iter(), |cursor| paths.iter_from(cursor));
-        loop {
-            let path = &*paths.next()?.0;
-            visit(path);
-            bytes = bytes.saturating_sub(LISTED_BYTES + path.len());
-            if bytes == 0 {
-                return Some(paths.cursor());
-            }
-        }
-    }
-
     /// How many ephemerals a session has.
     pub fn ephemeral_count_of(&self, session: SessionId) -> usize {
         self.owners.get(self.seed, &session).map_or(0, |owner| owner.paths.len())
@@ -295,9 +279,11 @@ impl View {
         let mut open = Vec::from_iter(self.znode(path));
         while let Some(znode) = open.pop() {
             visit(znode);
-            open.extend(znode.children.iter().map(|child| {
-                self.znode(&child.0).unwrap_or_else(|| panic!("{} is listed as a child but does not exist", child.0))
-            }));
+            if znode.num_children() > 0 {
+                open.extend(self.prefetching(znode.child_paths()).map(|path| {
+                    self.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"))
+                }));
+            }
         }
     }
 }

@@ -4,7 +4,6 @@
 //! the data each have their own allocation. Older versions, the parent's child map, the session's ephemeral list and
 //! watch events share these allocations. A stat change therefore copies neither path nor data.
 
-use std::hint::black_box;
 use std::ops::Deref;
 
 use memchr::memrchr;
@@ -12,15 +11,13 @@ use memchr::memrchr;
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
-use super::map::{
-    AHEAD_MAX, CopyOnWrite, Cursor, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str,
-};
+use super::map::{AHEAD_MAX, CopyOnWrite, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
 use crate::wire::stat::Stat;
 
 /// What a name or path costs in a list, besides its text.
-pub(super) const LISTED_BYTES: usize = 4;
+const LISTED_BYTES: usize = 4;
 
 /// A znode is *nearly full* from three quarters of either limit: the last sequence number, and the longest list of children
 /// that a client accepts by default.
@@ -182,40 +179,6 @@ impl Znode {
         self.children.iter().map(|child| &*child.0)
     }
 
-    /// Passes child names to `visit`, in no particular order, until they would fill about `bytes` of a list. Returns
-    /// where to go on, or `None` at the end. A cursor is valid only for this znode in this version.
-    ///
-    /// Reading a name follows two pointers: first to the entry in this znode's child map, then to the child's path.
-    /// With very many children, both reads are cache misses. Each of the two steps is therefore done for a batch of
-    /// children at once, so that the misses overlap.
-    pub fn visit_children(
-        &self,
-        from: Option<&Cursor>,
-        mut bytes: usize,
-        mut visit: impl FnMut(&str),
-    ) -> Option<Cursor> {
-        const TOGETHER: usize = 32;
-        let mut children = from.map_or_else(|| self.children.iter(), |cursor| self.children.iter_from(cursor));
-        loop {
-            // A cursor cannot point into a batch, so the last batches are smaller.
-            let wanted = (bytes / LISTED_BYTES).clamp(1, TOGETHER);
-            let mut entries: [Option<&ChildName>; TOGETHER] = [None; TOGETHER];
-            entries[..wanted].iter_mut().zip(&mut children).for_each(|(entry, child)| *entry = Some(child));
-            let entries = entries.iter().map_while(|entry| *entry);
-            let mut paths: [&str; TOGETHER] = [""; TOGETHER];
-            let count = paths.iter_mut().zip(entries).map(|(path, entry)| *path = &entry.0).count();
-            let paths = &paths[..count];
-            black_box(paths.iter().fold(0, |sum, path| sum ^ path.as_bytes().last().expect("a path is not empty")));
-            for name in paths.iter().map(|path| name_in(path)) {
-                bytes = bytes.saturating_sub(LISTED_BYTES + name.len());
-                visit(name);
-            }
-            if count < wanted || bytes == 0 {
-                return (count == wanted).then(|| children.cursor());
-            }
-        }
-    }
-
     /// Prefetches the entries for these names in the child map, so that adding or removing them afterwards is faster.
     pub(super) fn prefetch_children(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
         self.children.prefetch(&names.map(|name| ChildName::hash(name, seed)));
@@ -250,9 +213,10 @@ impl Znode {
             return digest::Sum::default();
         }
         // The digest is not cached, because it is cheap: a CRC of 60 bytes, needed only twice per change.
-        let utf8 = digest::node_digest(self.prefix_crc, &self.persisted());
-        let ascii =
-            if self.marks.has_ascii_path() { utf8 } else { digest::to_ascii(utf8, &self.path, self.data_len()) };
+        let stat = self.persisted();
+        let utf8 = digest::node_digest(self.prefix_crc, &stat);
+        let to_ascii = || digest::to_ascii(utf8, &self.path, self.data().unwrap_or_default(), &stat);
+        let ascii = if self.marks.has_ascii_path() { utf8 } else { to_ascii() };
         digest::Sum { utf8: utf8.into(), ascii: ascii.into() }
     }
 

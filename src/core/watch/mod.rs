@@ -30,7 +30,7 @@ pub use self::census::WatchCounts;
 use self::paths::{IndexEntry, Paths};
 use self::slot::PathSlot;
 pub use self::unchecked::{UncheckedWatch, UncheckedWatches, WatchList};
-use self::watchers::{Watchers, Words, shrink};
+use self::watchers::{Watchers, Words, loses_data, shrink};
 use crate::wire::watch_event::EventType;
 
 /// A connection, identified by a slot number that the server assigns. A closed connection must be
@@ -166,6 +166,10 @@ pub struct WatchTable {
     paths: Paths,
     /// One entry per watcher, at the watcher's index. Each entry records which paths that watcher watches.
     watcher_paths: Vec<WatcherPaths>,
+    /// The number of data watches of each watcher, at its index.
+    data_watches_of: Vec<u32>,
+    /// The number of paths that have a data watch.
+    data_paths: usize,
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
@@ -221,6 +225,8 @@ impl WatchTable {
         Self {
             paths: Paths::new(hash_seed),
             watcher_paths: Vec::new(),
+            data_watches_of: Vec::new(),
+            data_paths: 0,
             data_watches: 0,
             child_watches: 0,
             recursive_watches: 0,
@@ -241,12 +247,15 @@ impl WatchTable {
     pub fn add(&mut self, path: &str, kind: WatchKind, watcher: Watcher) {
         assert!(watcher.0 < Watcher::MAX, "watcher {} is beyond the {} slots of a table", watcher.0, Watcher::MAX);
         let slot = self.paths.get_or_insert(path);
-        let before = self.paths.watchers_mut(slot).add(watcher, kind.modes());
+        let watchers = self.paths.watchers_mut(slot);
+        self.data_paths += usize::from(!watchers.has_data_watch() && kind.modes() & IN_DATA != 0);
+        let before = watchers.add(watcher, kind.modes());
         self.count(1, before, before | kind.modes());
         if before == 0 {
             let index = watcher.0 as usize;
             if self.watcher_paths.len() <= index {
                 self.watcher_paths.resize_with(index + 1, WatcherPaths::default);
+                self.data_watches_of.resize(index + 1, 0);
             }
             let watched = &mut self.watcher_paths[index];
             watched.live += 1;
@@ -254,6 +263,7 @@ impl WatchTable {
             watched.slots.push(slot.0);
             self.sweep_if_stale(watcher);
         }
+        self.data_watches_of[watcher.0 as usize] += u32::from(loses_data(before | kind.modes(), before));
     }
 
     /// Calls `notify` once for each watcher of `event` at `path`, and removes the triggered one-shot watches. Returns
@@ -410,20 +420,10 @@ impl WatchTable {
         self.len() == 0
     }
 
-    /// The counts for `wchs`. Scans all watches.
+    /// The counts for `wchs`.
     pub fn summary(&self) -> WatchSummary {
-        let mut summary = WatchSummary { watches: self.data_watches, ..WatchSummary::default() };
-        let mut seen = vec![false; self.watcher_paths.len()];
-        for (_, watchers) in self.paths.iter() {
-            let mut any = false;
-            for word in watchers.words().filter(|word| word & IN_DATA != 0) {
-                any = true;
-                seen[(word >> MODE_BITS) as usize] = true;
-            }
-            summary.paths += usize::from(any);
-        }
-        summary.watchers = seen.into_iter().filter(|seen| *seen).count();
-        summary
+        let watchers = self.data_watches_of.iter().filter(|watches| **watches > 0).count();
+        WatchSummary { watchers, paths: self.data_paths, watches: self.data_watches }
     }
 
     /// The data watches by path, as `wchp` shows them.
@@ -450,7 +450,7 @@ impl WatchTable {
             if work == 0 {
                 return Some(position);
             }
-            work = work.saturating_sub(1 + watchers.words().count() + path.len() / 64);
+            work = work.saturating_sub(1 + watchers.words().len() + path.len() / 64);
             let mut words = watchers.words().filter(|word| word & IN_DATA != 0).peekable();
             if words.peek().is_some() {
                 visit(path, &mut words.map(|word| Watcher(word >> MODE_BITS)));
@@ -484,20 +484,30 @@ impl WatchTable {
         let [first, others @ ..] = slots else { return };
         let weight = self.weight_of(slots);
         let mut watchers = std::mem::replace(self.paths.watchers_mut(*first), Watchers::NONE);
+        let had_data_watch = watchers.has_data_watch();
         match watchers.common_modes() {
             // Fast path for the usual case, in which all watches on these paths are removed.
             Some(modes) if modes & !spent == 0 => {
                 self.count(slots.len() * watchers.words().len(), modes, 0);
                 self.no_longer_watching(weight, watchers.words().map(|word| Watcher(word >> MODE_BITS)));
+                if had_data_watch {
+                    watchers
+                        .words()
+                        .for_each(|word| self.data_watches_of[(word >> MODE_BITS) as usize] -= weight.paths);
+                }
                 watchers = Watchers::NONE;
             }
             _ => watchers.remove_from_all(spent, |watcher, before| {
                 self.count(slots.len(), before, before & !spent);
+                if loses_data(before, before & !spent) {
+                    self.data_watches_of[watcher.0 as usize] -= weight.paths;
+                }
                 if before & !spent == 0 {
                     self.no_longer_watching(weight, iter::once(watcher));
                 }
             }),
         }
+        self.data_paths -= slots.len() * usize::from(had_data_watch && !watchers.has_data_watch());
         others.iter().for_each(|slot| *self.paths.watchers_mut(*slot) = watchers.clone());
         *self.paths.watchers_mut(*first) = watchers;
     }
@@ -505,7 +515,12 @@ impl WatchTable {
     fn remove_modes(&mut self, slot: PathSlot, watcher: Watcher, removed: Modes) {
         let before = self.paths.watchers(slot).modes(watcher);
         self.count(1, before, before & !removed);
-        if self.paths.watchers_mut(slot).remove(watcher, removed) == 0 {
+        let left = self.paths.watchers_mut(slot).remove(watcher, removed);
+        if loses_data(before, left) {
+            self.data_watches_of[watcher.0 as usize] -= 1;
+            self.data_paths -= usize::from(!self.paths.watchers(slot).has_data_watch());
+        }
+        if left == 0 {
             self.no_longer_watching(self.weight_of(&[slot]), iter::once(watcher));
             self.paths.release_if_unwatched(slot);
         }

@@ -340,7 +340,9 @@ fn the_table_agrees_with_a_model_of_apaches_two_watch_tables() {
         let watched: BTreeSet<&str> =
             model.data.keys().chain(model.child.keys()).map(|(path, _)| path.as_str()).collect();
         assert_eq!(table.paths.len(), watched.len());
-        assert_eq!(table.summary().watches, model.data.len());
+        let paths = BTreeSet::from_iter(model.data.keys().map(|(path, _)| path)).len();
+        let watchers = BTreeSet::from_iter(model.data.keys().map(|(_, watcher)| watcher)).len();
+        assert_eq!(table.summary(), WatchSummary { watchers, paths, watches: model.data.len() });
     }
     assert!(events > 10_000, "the test must let watches fire: {events}");
 }
@@ -497,6 +499,7 @@ fn a_burst_agrees_with_single_events() {
         assert!(positions(fired.shared()).eq((0..counts.len()).filter(|at| counts[*at] > 1)));
         assert_eq!((table.len(), table.bytes()), (single.len(), single.bytes()));
         assert!(table.by_watcher().eq(single.by_watcher()));
+        assert_eq!(table.summary(), single.summary());
         assert!((0..12).map(Watcher).all(|watcher| table.bytes_of(watcher) == single.bytes_of(watcher)));
         event_count += counts.iter().sum::<u64>();
     }

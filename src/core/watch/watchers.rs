@@ -5,7 +5,7 @@
 
 use smallvec::SmallVec;
 
-use super::{ALL, MODE_BITS, Modes, Watcher};
+use super::{ALL, IN_DATA, MODE_BITS, Modes, Watcher};
 
 /// A list that stores up to four words inline, and is as large as a `Vec`.
 pub(super) type Words = SmallVec<[u32; 4]>;
@@ -17,11 +17,18 @@ pub(super) fn shrink(words: &mut Words) {
     }
 }
 
+/// Whether a watcher has a data watch with the modes `before`, and none with those `after`.
+pub(super) const fn loses_data(before: Modes, after: Modes) -> bool {
+    before & IN_DATA != 0 && after & IN_DATA == 0
+}
+
 #[derive(Clone, Debug)]
 pub(super) struct Watchers {
     words: Words,
     /// The modes of all words, and perhaps some that were removed. An event skips a list that it cannot concern.
     modes: Modes,
+    /// The number of words with a data watch.
+    in_data: u32,
 }
 
 impl PartialEq for Watchers {
@@ -31,7 +38,12 @@ impl PartialEq for Watchers {
 }
 
 impl Watchers {
-    pub(super) const NONE: Self = Self { words: Words::new_const(), modes: 0 };
+    pub(super) const NONE: Self = Self { words: Words::new_const(), modes: 0, in_data: 0 };
+
+    #[inline]
+    pub(super) const fn has_data_watch(&self) -> bool {
+        self.in_data > 0
+    }
 
     /// False if no watcher has any of these `modes`.
     #[inline]
@@ -68,7 +80,7 @@ impl Watchers {
     /// Adds the given watch modes to `watcher`, and returns the modes that it had before.
     pub(super) fn add(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         self.modes |= modes;
-        match self.find(watcher) {
+        let before = match self.find(watcher) {
             Ok(at) => {
                 let word = &mut self.words[at];
                 let before = *word & ALL;
@@ -79,13 +91,16 @@ impl Watchers {
                 self.words.insert(at, watcher.0 << MODE_BITS | modes);
                 0
             }
-        }
+        };
+        self.in_data += u32::from(loses_data(before | modes, before));
+        before
     }
 
     /// Removes the given watch modes from `watcher`, and returns the modes that it still has.
     pub(super) fn remove(&mut self, watcher: Watcher, modes: Modes) -> Modes {
         let at = self.find(watcher).expect("a watcher whose modes are removed is in the list");
         let word = &mut self.words[at];
+        self.in_data -= u32::from(loses_data(*word, *word & !modes));
         *word &= !modes;
         let left = *word & ALL;
         if left == 0 {
@@ -100,6 +115,7 @@ impl Watchers {
     pub(super) fn remove_from_all(&mut self, modes: Modes, mut lost: impl FnMut(Watcher, Modes)) {
         for word in self.words.iter_mut().filter(|word| **word & modes != 0) {
             lost(Watcher(*word >> MODE_BITS), *word & ALL);
+            self.in_data -= u32::from(loses_data(*word, *word & !modes));
             *word &= !modes;
         }
         self.modes &= !modes;

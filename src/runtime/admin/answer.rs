@@ -5,9 +5,10 @@
 //! `ZooKeeperServer.dumpConf` and `dumpMonitorValues`. They were compared byte by byte with the output of a running
 //! Apache server. Output that Java lists in hash order is sorted here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeSet, HashMap};
 use std::fmt::{Display, Write};
 
+use foldhash::fast::FixedState;
 use zoo_core::ids::SessionId;
 use zoo_core::latency::{Histogram, Stage};
 use zoo_core::replica::message::ServingState;
@@ -160,17 +161,12 @@ pub fn answer(command: FourLetterCommand, status: &Status) -> String {
             }
         }
         FourLetterCommand::Wchc => {
-            for (session, paths) in &status.watches {
-                group(out, format_args!("{session}"), paths.iter().map(|path| one_line(path)));
+            for (session, paths) in status.watches.by_session().iter() {
+                path_group(out, format_args!("{session}"), paths);
             }
             out.push('\n');
         }
-        FourLetterCommand::Wchp => {
-            for (path, sessions) in by_path(&status.watches) {
-                group(out, format_args!("{}", one_line(path)), &sessions);
-            }
-            out.push('\n');
-        }
+        FourLetterCommand::Wchp => wchp(out, status),
         FourLetterCommand::Wchs => {
             let WatchSummary { watchers, paths, watches } = status.watch_summary;
             put(out, format_args!("{watchers} connections watching {paths} paths\n"));
@@ -197,14 +193,27 @@ fn group<T: Display>(out: &mut String, heading: std::fmt::Arguments<'_>, members
     }
 }
 
-pub(super) fn by_path(watches: &BTreeMap<SessionId, BTreeSet<String>>) -> BTreeMap<&str, BTreeSet<SessionId>> {
-    let mut paths: BTreeMap<&str, BTreeSet<SessionId>> = BTreeMap::new();
-    for (&session, watched) in watches {
-        for path in watched {
-            paths.entry(path).or_default().insert(session);
+fn wchp(out: &mut String, status: &Status) {
+    // Formatting an id takes longer than finding its line.
+    let mut lines = HashMap::with_hasher(FixedState::default());
+    for (path, sessions) in status.watches.by_path().iter() {
+        out.push_str(&one_line(path));
+        out.push('\n');
+        for session in sessions {
+            out.push_str(lines.entry(session).or_insert_with(|| format!("\t{session}\n")));
         }
     }
-    paths
+    out.push('\n');
+}
+
+/// Like [`group`], but faster.
+fn path_group<'p>(out: &mut String, heading: std::fmt::Arguments<'_>, paths: impl Iterator<Item = &'p str>) {
+    put(out, format_args!("{heading}\n"));
+    for path in paths {
+        out.push('\t');
+        out.push_str(&one_line(path));
+        out.push('\n');
+    }
 }
 
 fn conf(out: &mut String, status: &Status) {
@@ -293,23 +302,22 @@ fn dump(out: &mut String, status: &Status) {
         }
     }
     out.push_str("ephemeral nodes dump:\n");
-    put(out, format_args!("Sessions with Ephemerals ({}):\n", sessions.ephemerals.len()));
-    for (session, paths) in &sessions.ephemerals {
-        group(out, format_args!("{session}:"), paths.iter().map(|path| one_line(path)));
+    let ephemerals = sessions.ephemerals.by_session();
+    put(out, format_args!("Sessions with Ephemerals ({}):\n", ephemerals.iter().len()));
+    for (session, paths) in ephemerals.iter() {
+        path_group(out, format_args!("{session}:"), paths);
     }
     out.push_str("Connections dump:\n");
-    let mut expiring: BTreeMap<_, Vec<String>> = BTreeMap::new();
-    for connection in &status.connections {
-        if let Some(expires) = connection.expires {
+    let mut expiring: Vec<_> = status.connections.iter().filter_map(|each| Some((each.expires?, each))).collect();
+    expiring.sort_by_key(|(time, _)| *time);
+    let sets = expiring.chunk_by(|one, other| one.0 == other.0);
+    put(out, format_args!("Connections Sets ({})/({}):\n", sets.clone().count(), expiring.len()));
+    for set in sets {
+        put(out, format_args!("{} expire at {}:\n", set.len(), java::date(set[0].0)));
+        for (_, connection) in set {
             let session = connection.session.as_ref().map_or(SessionId::NONE, |session| session.id);
-            let text = format!("ip: {} sessionId: {session}", java::address(connection.peer));
-            expiring.entry(expires).or_default().push(text);
+            put(out, format_args!("\tip: {} sessionId: {session}\n", java::address(connection.peer)));
         }
-    }
-    let count: usize = expiring.values().map(Vec::len).sum();
-    put(out, format_args!("Connections Sets ({})/({count}):\n", expiring.len()));
-    for (time, connections) in expiring {
-        group(out, format_args!("{} expire at {}:", connections.len(), java::date(time)), &connections);
     }
 }
 

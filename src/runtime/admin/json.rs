@@ -6,7 +6,7 @@
 
 use std::fmt::{self, Display, Write};
 
-use zoo_core::text::one_line;
+use zoo_core::text::{is_plain, one_line};
 
 /// The members of an object, in the order in which they are printed.
 pub type Fields = Vec<(String, Json)>;
@@ -52,7 +52,7 @@ impl Json {
         match self {
             Self::Null => out.write_str("null"),
             Self::Bool(value) => write!(out, "{value}"),
-            Self::Integer(value) => write!(out, "{value}"),
+            Self::Integer(value) => value.fmt(out),
             Self::Number(text) => out.write_str(text),
             Self::Text(text) => print_string(out, text),
             Self::Array(items) => {
@@ -67,7 +67,8 @@ impl Json {
             Self::Object(fields) => {
                 let inner = indent + 2;
                 for (index, (key, value)) in fields.iter().enumerate() {
-                    write!(out, "{}\n{:inner$}", if index == 0 { '{' } else { ',' }, "")?;
+                    out.write_str(if index == 0 { "{\n" } else { ",\n" })?;
+                    (0..inner / 2).try_for_each(|_| out.write_str("  "))?;
                     print_string(out, key)?;
                     out.write_str(" : ")?;
                     value.print(out, inner)?;
@@ -79,6 +80,9 @@ impl Json {
 }
 
 fn print_string(out: &mut fmt::Formatter<'_>, text: &str) -> fmt::Result {
+    if is_plain(text) {
+        return ["\"", text, "\""].into_iter().try_for_each(|part| out.write_str(part));
+    }
     out.write_str(&one_line(&serde_json::to_string(text).map_err(|_| fmt::Error)?))
 }
 

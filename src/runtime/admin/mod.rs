@@ -33,6 +33,7 @@ pub mod prometheus;
 pub mod recorded;
 pub mod report;
 pub mod scrub;
+pub mod session_paths;
 pub mod srvr;
 pub mod status;
 pub mod top;

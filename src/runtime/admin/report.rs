@@ -3,7 +3,7 @@
 //! The fields follow Apache's `Commands`, `ServerStats`, `ServerCnxn.getConnectionInfo`,
 //! `LearnerHandler.getLearnerHandlerInfo` and `MultipleAddresses`. Maps that Java prints in hash order are sorted here.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use zoo_core::ids::{ServerId, SessionId, Zxid};
 use zoo_core::quorum::{HostPort, Member, Membership};
@@ -12,11 +12,12 @@ use zoo_core::time::WallTime;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::TxnDigest;
 
-use super::answer::{answer, average_ms, by_path};
+use super::answer::{answer, average_ms};
 use super::four_letter::FourLetterCommand;
 use super::java;
 use super::json::{Fields, Json};
 use super::metrics::Counter;
+use super::session_paths::SessionPaths;
 use super::status::{ConnectionStatus, ObserverStatus, Status};
 use super::version::full_version;
 use crate::fields;
@@ -100,8 +101,8 @@ fn session_ids(sessions: &BTreeSet<SessionId>) -> Json {
     Json::array(sessions.iter().map(|session| session.0))
 }
 
-fn paths_by_session(paths: &BTreeMap<SessionId, BTreeSet<String>>) -> Json {
-    Json::object(paths.iter().map(|(session, paths)| (session.0, Json::array(paths))))
+fn paths_by_session(paths: &SessionPaths) -> Json {
+    Json::object(paths.by_session().iter().map(|(session, paths)| (session.0, Json::array(paths))))
 }
 
 /// The response to the admin command `environment`: one field for each `key=value` line of `envi`.
@@ -249,8 +250,9 @@ pub fn watches(status: &Status) -> Fields {
 
 /// The response to the admin command `watches_by_path`: the ids of the sessions that watch each path.
 pub fn watches_by_path(status: &Status) -> Fields {
-    let paths = by_path(&status.watches);
-    fields!["path_to_session_ids" => Json::object(paths.iter().map(|(path, ids)| (path, session_ids(ids))))]
+    let paths = status.watches.by_path();
+    let paths = paths.iter().map(|(path, ids)| (path.to_owned(), Json::array(ids.map(|session| session.0))));
+    fields!["path_to_session_ids" => Json::Object(paths.collect())]
 }
 
 /// The fields of the `zabstate` command. `listen` is this server's client address in zoo.cfg.

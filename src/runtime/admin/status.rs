@@ -19,6 +19,7 @@ use super::health::Health;
 use super::keyed::Keyed;
 use super::metrics::{Metrics, Tally};
 use super::recorded::Recorded;
+use super::session_paths::SessionPaths;
 
 /// The data that the commands report. [`super::needs`] lists the fields that each command uses. The other fields may
 /// stay empty.
@@ -36,7 +37,7 @@ pub struct Status {
     pub sessions: SessionStatus,
     /// The data watches of each session, for `wchc` and `wchp`. They include the watches set by getData and
     /// exists, as well as persistent and recursive watches. Child watches are excluded.
-    pub watches: BTreeMap<SessionId, BTreeSet<String>>,
+    pub watches: SessionPaths,
     /// The totals of the data watches, for `wchs`.
     pub watch_summary: WatchSummary,
     /// `admp`: a JSON object that identifies the admin port, if the server has one.
@@ -301,7 +302,7 @@ pub struct SessionStatus {
     /// The sessions, grouped by the time at which they will expire if they stay idle.
     pub expiring: BTreeMap<WallTime, BTreeSet<SessionId>>,
     /// Ephemeral znodes by session.
-    pub ephemerals: BTreeMap<SessionId, BTreeSet<String>>,
+    pub ephemerals: SessionPaths,
 }
 
 /// The data that `mntr` needs in addition to [`ServerStatus`].
@@ -326,6 +327,8 @@ pub struct MonitorStatus {
     pub approximate_data_bytes: u64,
     /// The total number of data watches and child watches.
     pub watches: u64,
+    /// The memory of the cached lists.
+    pub cached_list_bytes: u64,
     /// Sessions known to the whole ensemble.
     pub global_sessions: u64,
     /// Sessions known to this server only.

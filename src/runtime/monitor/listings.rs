@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use thiserror::Error;
-use zoo_core::text::is_unsafe;
+use zoo_core::text::{is_plain, is_unsafe};
 
 use crate::os::process::memory::Usage;
 
@@ -30,7 +30,8 @@ pub(crate) const ENTRY_BYTES: usize = 256;
 /// escapes, in a buffer that may be half empty.
 pub(crate) fn path_bytes(path: &str) -> usize {
     // An `exists` watch may have any characters in its path. JSON needs up to six bytes for one.
-    let escaped = path.chars().filter(|&letter| is_unsafe(letter) || matches!(letter, '\t' | '"' | '\\')).count();
+    let needs_escape = |letter: &char| is_unsafe(*letter) || matches!(letter, '\t' | '"' | '\\');
+    let escaped = if is_plain(path) { 0 } else { path.chars().filter(needs_escape).count() };
     ENTRY_BYTES + 2 * path.len() + 2 * (path.len() + 5 * escaped)
 }
 

@@ -40,6 +40,7 @@ pub(crate) struct ShardPart {
     pub(crate) stats: ShardStats,
     pub(crate) outstanding: u64,
     pub(crate) watches: u64,
+    pub(crate) cached_list_bytes: u64,
     pub(crate) lists: Result<ShardLists, TooLarge>,
 }
 

@@ -27,6 +27,9 @@ use super::recorded::recorded;
 use super::sight::Sight;
 use super::watch_list::WatchCount;
 
+/// Lists of this size have about a hundred entries.
+const SHORT_BYTES_MAX: usize = 16 << 10;
+
 /// The reports for one command, not yet merged. Merging can be slow, so this struct is designed to be sent to another
 /// thread and merged there.
 pub struct StatusReports {
@@ -122,6 +125,25 @@ impl StatusReports {
         }
     }
 
+    /// Whether the output needs no file, and takes less time to build than a thread takes to start.
+    pub(crate) fn is_short(&self) -> bool {
+        let needs = admin::needs(self.command);
+        if needs.memory || needs.dir_bytes || needs.monitor {
+            return false;
+        }
+        let Some(result) = &self.query_result else { return true };
+        let shards = || result.shards.iter().flat_map(|part| &part.lists);
+        let line_bytes = |path: &str| 64 + path.len();
+        let fixed = shards().map(|lists| lists.connections.len() * ENTRY_BYTES + lists.counted.bytes());
+        let watched = shards().flat_map(|lists| lists.watched.iter());
+        let owners = self.version.ephemeral_sessions().take_while(|_| needs.sessions);
+        let mut bytes = fixed
+            .chain([result.replica.sessions.len() * ENTRY_BYTES])
+            .chain(watched.map(|(path, sessions)| line_bytes(path) * sessions.len().max(1)))
+            .chain(owners.flat_map(|session| self.version.ephemerals(session)).map(line_bytes));
+        bytes.try_fold(SHORT_BYTES_MAX, usize::checked_sub).is_some()
+    }
+
     /// The output of the four-letter command. This may block, like [`StatusReports::render`].
     pub(crate) fn into_text(self) -> Bytes {
         let command = self.command;
@@ -170,6 +192,7 @@ impl StatusReports {
             stats.response_bytes = ResponseBytes::merge(stats.response_bytes, part.stats.response_bytes);
             status.server.outstanding += part.outstanding;
             status.monitor.watches += part.watches;
+            status.monitor.cached_list_bytes += part.cached_list_bytes;
         }
         status.server.packets_received = stats.packets_received;
         status.server.packets_sent = stats.packets_sent;
@@ -224,12 +247,8 @@ impl StatusReports {
         let view = self.has_current_acls.then_some(&*self.version);
         let (status, sight) = (&mut self.status, Sight { view, identities: &self.reader, options: &self.auth });
         status.connections = connections().cloned().collect();
-        for (path, sessions) in watched() {
-            let path = sight.shown(path);
-            for session in sessions {
-                status.watches.entry(*session).or_default().insert(path.to_string());
-            }
-        }
+        let mut shown = sight.show_each();
+        watched().for_each(|(path, sessions)| status.watches.add(&shown(path), sessions));
         status.watch_summary = WatchCount::summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
         let wall = clock::wall();
         for session in &query_result.replica.sessions {
@@ -237,8 +256,7 @@ impl StatusReports {
             status.sessions.expiring.entry(at).or_default().insert(session.session);
         }
         for session in owners() {
-            let paths = self.version.ephemerals(session).map(|path| sight.shown(path).into_owned());
-            status.sessions.ephemerals.insert(session, paths.collect());
+            self.version.ephemerals(session).for_each(|path| status.sessions.ephemerals.add(&shown(path), &[session]));
         }
         Ok(())
     }

@@ -1,8 +1,9 @@
 //! A copy of a shard's data watches for `wchc` and `wchp`, and their count for `wchs`. A shard can have millions of
 //! watches, so it visits them in slices and serves its clients between the slices.
 
-use std::collections::BTreeSet;
+use std::collections::HashSet;
 
+use foldhash::fast::FixedState;
 use zoo_core::ids::SessionId;
 use zoo_core::watch::{WatchSummary, WatchTable, Watcher};
 
@@ -48,57 +49,52 @@ impl WatchList {
     }
 }
 
-/// Counts a shard's data watches. Several shards may watch the same path, so the count keeps a hash of each path.
+/// Counts a shard's data watches. Several shards may watch the same path, so each of several adds the hashes of its paths.
 #[derive(Debug, Default)]
 pub(crate) struct WatchCount {
+    summary: WatchSummary,
     hashes: Vec<u64>,
-    sessions: BTreeSet<SessionId>,
-    watches: usize,
     position: usize,
 }
 
 impl WatchCount {
-    /// Counts the next slice of the watch table, and returns whether more slices remain. All shards must use the same
-    /// `hash`.
-    pub(crate) fn add_slice(
-        &mut self,
-        table: &WatchTable,
-        hash: impl Fn(&[u8]) -> u64,
-        mut session_of: impl FnMut(Watcher) -> Option<SessionId>,
-    ) -> bool {
-        let next = table.list_some(self.position, SLICE_WORK, |path, watchers| {
-            self.hashes.push(hash(path.as_bytes()));
-            for session in watchers.filter_map(&mut session_of) {
-                self.sessions.insert(session);
-                self.watches += 1;
-            }
-        });
+    /// Takes the table's counters. They are enough for a server with one shard.
+    pub(crate) fn read_counters(&mut self, table: &WatchTable) {
+        self.summary = table.summary();
+    }
+
+    /// Hashes the paths of the next slice of the watch table, and returns whether more slices remain. All shards must use
+    /// the same `hash`.
+    pub(crate) fn add_slice(&mut self, table: &WatchTable, hash: impl Fn(&[u8]) -> u64) -> bool {
+        let next = table.list_some(self.position, SLICE_WORK, |path, _| self.hashes.push(hash(path.as_bytes())));
         next.inspect(|next| self.position = *next).is_some()
     }
 
     /// An upper bound of the memory of this count, and of its copy in [`Self::summary`].
     pub(crate) fn bytes(&self) -> usize {
-        4 * (self.hashes.len() + self.sessions.len()) * size_of::<u64>()
+        5 * self.hashes.len() * size_of::<u64>()
     }
 
     /// Merges the counts of all shards.
     pub(crate) fn summary(counts: &[&Self]) -> WatchSummary {
-        fn distinct<'a, T: Copy + Ord + 'a>(values: impl Iterator<Item = &'a T>) -> usize {
-            let mut values: Vec<T> = values.copied().collect();
-            values.sort_unstable();
-            values.dedup();
-            values.len()
+        if let [only] = counts {
+            return only.summary;
         }
+        let all = counts.iter().map(|count| count.hashes.len()).sum();
+        let mut paths = HashSet::<u64, _>::with_capacity_and_hasher(all, FixedState::default());
+        counts.iter().for_each(|count| paths.extend(&count.hashes));
         WatchSummary {
-            watchers: distinct(counts.iter().flat_map(|count| &count.sessions)),
-            paths: distinct(counts.iter().flat_map(|count| &count.hashes)),
-            watches: counts.iter().map(|count| count.watches).sum(),
+            watchers: counts.iter().map(|count| count.summary.watchers).sum(),
+            paths: paths.len(),
+            watches: counts.iter().map(|count| count.summary.watches).sum(),
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use zoo_core::watch::{WatchKind, WatcherType};
 
     use super::*;

@@ -144,6 +144,7 @@ impl Prep<'_> {
         index: usize,
         descendants: &mut Descendants,
     ) -> Effect<'a> {
+        self.recursive_deletes_left -= 1;
         let root = PathVersionRequest { path: request.path.clone(), version: ANY };
         if let Some(znode) = self.lookup(&root.path) {
             self.check_acl(znode.acl, Perms::DELETE)?;
@@ -187,8 +188,8 @@ impl Prep<'_> {
         }
         let prefix = format!("{}/", root.path);
         let from_prefix = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-        let changed = self.pending.iter().flat_map(|pending| pending.range::<str, _>(from_prefix));
-        for (path, _) in changed.take_while(|(path, _)| path.starts_with(&prefix)) {
+        let changed = self.sorted.range::<str, _>(from_prefix);
+        for path in changed.take_while(|path| path.starts_with(&prefix)) {
             visit(path, true)?;
         }
         // A path sorts after its parent's. Sorting also keeps the record independent of the hash seed.

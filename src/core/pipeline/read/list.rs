@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 
 use super::Answer;
+use super::draft::{Draft, LEN_BYTES, LOOKUP_BYTES};
+use super::names::{Place, Selection, name_start, passes};
 use crate::tree::{Cursor, View, Znode};
 use crate::watch::WatchKind;
 use crate::wire::acl::Perms;
@@ -14,55 +16,6 @@ use crate::wire::multi::MultiOp;
 use crate::wire::op::OpCode;
 use crate::wire::request::{PathWatchRequest, decode_path};
 use crate::wire::stat::Stat;
-
-/// Looking up a znode takes about as long as listing this many bytes.
-const LOOKUP_BYTES: usize = 128;
-
-/// The size of a string's length, or of a vector's count.
-const LEN_BYTES: usize = 4;
-
-/// A reply's frame during one slice. Positions count from the start of the frame.
-pub(super) struct Draft<'o> {
-    pub(super) out: &'o mut Vec<u8>,
-    start: usize,
-    /// The slice ends when `out` has this length. Work without output lowers it.
-    until: usize,
-    /// The bytes that this slice has skipped or discarded. They count towards the limit of the reply. Otherwise a
-    /// request could repeat a list that nothing passes, and keep its version for hours.
-    pub(super) omitted: usize,
-}
-
-impl<'o> Draft<'o> {
-    /// The frame begins at `start` in `out`. The slice does about `bytes` of work.
-    pub(super) const fn new(out: &'o mut Vec<u8>, start: usize, bytes: usize) -> Self {
-        Self { until: out.len().saturating_add(bytes), out, start, omitted: 0 }
-    }
-
-    pub(super) const fn len(&self) -> usize {
-        self.out.len() - self.start
-    }
-
-    /// The work that is left in this slice.
-    pub(super) const fn left(&self) -> usize {
-        self.until.saturating_sub(self.out.len())
-    }
-
-    pub(super) const fn spend(&mut self, bytes: usize) {
-        self.until = self.until.saturating_sub(bytes);
-    }
-
-    pub(super) const fn spend_on_lookup(&mut self, path: &str) {
-        self.spend(LOOKUP_BYTES + path.len());
-    }
-
-    /// Discards the bytes from `at` on.
-    pub(super) fn truncate(&mut self, at: usize) {
-        let discarded = self.len() - at;
-        self.out.truncate(self.start + at);
-        self.omitted += discarded;
-        self.spend(discarded);
-    }
-}
 
 /// A request that lists znodes, or an operation of a `multiRead`.
 pub(super) struct Read<'a> {
@@ -156,7 +109,11 @@ pub(super) struct List {
     /// The position of the number of names, and that number.
     count_at: usize,
     count: usize,
+    /// The position in a list of names, and that in any other list.
+    place: Place,
     cursor: Option<Cursor>,
+    /// The length of the frame with all names, the stat and two empty vectors, or 0 if that is unknown.
+    pub(super) end: usize,
     /// The bytes of stats and data that must still follow for the names so far.
     pub(super) promised: usize,
     /// In a recursive list: the position of the path whose children are being listed, and those of the next ones.
@@ -227,7 +184,7 @@ impl<'a> Answer<'a> {
         let is_complete = match (read.kind, root) {
             (Kind::Children(filter, details), Some(root)) => self.children(root, read, filter, details, list, draft)?,
             (Kind::Descendants(limit), Some(root)) => self.descendants(root, limit as usize, list, draft),
-            _ => self.ephemerals(read.path(), list, draft),
+            _ => self.names(Selection::Ephemerals(read.path()), &mut list.place, &mut list.count, draft)?,
         };
         draft.out[draft.start + list.count_at..][..LEN_BYTES].copy_from_slice(&(list.count as u32).to_be_bytes());
         Ok(is_complete)
@@ -250,7 +207,7 @@ impl<'a> Answer<'a> {
     }
 
     fn children(
-        &self,
+        &mut self,
         parent: &'a Znode,
         read: &Read<'_>,
         filter: Filter,
@@ -259,16 +216,20 @@ impl<'a> Answer<'a> {
         draft: &mut Draft<'_>,
     ) -> Result<bool, ErrorCode> {
         let wanted = details.unwrap_or_default();
+        if read.lists_only_names() && list.end == 0 {
+            list.end = draft.len() + parent.list_bytes() + Stat::LEN + 2 * LEN_BYTES;
+            draft.out.reserve(parent.list_bytes().min(draft.left()) + Stat::LEN);
+        }
         loop {
-            list.cursor = match list.vector {
-                Vector::Names if read.lists_only_names() => {
-                    parent.visit_children(list.cursor.take().as_ref(), draft.left(), |name| list.push(name, draft))
+            let is_complete = match list.vector {
+                Vector::Names if wanted == Details::default() => {
+                    self.names(Selection::Children(parent, filter), &mut list.place, &mut list.count, draft)?
                 }
-                Vector::Stats if !wanted.with_stat => None,
-                Vector::Data if !wanted.with_data => None,
+                Vector::Stats if !wanted.with_stat => true,
+                Vector::Data if !wanted.with_data => true,
                 _ => self.look_at_children(parent, filter, wanted, list, draft)?,
             };
-            if list.cursor.is_some() {
+            if !is_complete {
                 return Ok(false);
             }
             if list.vector == Vector::Names && read.op != OpCode::GET_CHILDREN {
@@ -284,7 +245,7 @@ impl<'a> Answer<'a> {
         }
     }
 
-    /// Goes on with a vector that needs the children's znodes. Returns where to go on, or `None` at its end.
+    /// Goes on with a vector that needs the children's znodes. Returns whether it is complete.
     fn look_at_children(
         &self,
         parent: &'a Znode,
@@ -292,21 +253,22 @@ impl<'a> Answer<'a> {
         wanted: Details,
         list: &mut List,
         draft: &mut Draft<'_>,
-    ) -> Result<Option<Cursor>, ErrorCode> {
-        let (name_start, mut access) = (parent.path().trim_end_matches('/').len() + 1, Ok(()));
+    ) -> Result<bool, ErrorCode> {
+        let (name_start, mut access) = (name_start(parent), Ok(()));
         let cursor = self.view.visit_child_znodes(parent, list.cursor.take().as_ref(), |child| {
             draft.spend_on_lookup(child.path());
             // Even the filter tells something about the child that `exists` would not tell this client.
             access = self.check_acl(child, Perms::READ);
             let name = &child.path()[name_start..];
-            if filter == Filter::All || child.is_ephemeral() == (filter == Filter::Ephemeral) {
+            if passes(filter, child) {
                 list.push_child(child, name, wanted, draft);
             } else if list.vector == Vector::Names {
                 draft.omitted += LEN_BYTES + name.len();
             }
             access.is_ok() && draft.left() > 0
         });
-        access.map(|()| cursor)
+        list.cursor = cursor;
+        access.map(|()| cursor.is_none())
     }
 
     /// Lists breadth first. Skips the znodes that the client may not read, and their descendants.
@@ -335,15 +297,5 @@ impl<'a> Answer<'a> {
             }
         }
         true
-    }
-
-    fn ephemerals(&self, prefix: &str, list: &mut List, draft: &mut Draft<'_>) -> bool {
-        let from = list.cursor.take();
-        list.cursor = self.view.visit_ephemerals(self.requester.session, from.as_ref(), draft.left(), |path| {
-            if path.starts_with(prefix) {
-                list.push(path, draft);
-            }
-        });
-        list.cursor.is_none()
     }
 }

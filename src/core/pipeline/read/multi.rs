@@ -13,7 +13,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use smallvec::SmallVec;
 
-use super::list::{Draft, List, Read};
+use super::draft::Draft;
+use super::list::{List, Read};
 use super::{Answer, Dialect, ReadError, Refusal};
 use crate::pipeline::tables_of;
 use crate::tree::{AHEAD_MAX, Change, View};
@@ -101,7 +102,7 @@ impl MultiRead {
         // unfinished request after that slice, and nothing has happened.
         let is_first = self.at == 0 && !self.has_version();
         for done in 0_usize.. {
-            if done.is_multiple_of(AHEAD_MAX) && !matches!(self.pass, Pass::Watch) {
+            if done.is_multiple_of(AHEAD_MAX) && !matches!(self.pass, Pass::Watch) && answer.view.exceeds_caches() {
                 prefetch(answer.view, &body[self.at..]);
             }
             let (op, len) = answer.next_operation(&body[self.at..], draft)?;

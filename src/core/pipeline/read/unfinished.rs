@@ -12,9 +12,10 @@ use std::mem;
 use std::sync::Arc;
 
 use super::catch_up::CatchUp;
-use super::list::{Draft, List, Read};
+use super::draft::Draft;
+use super::list::{List, Read};
 use super::multi::MultiRead;
-use super::{Answer, Begun, Outcome, ReadError, Refusal, Requester};
+use super::{Answer, Begun, ListCache, Outcome, ReadError, Refusal, Requester};
 use crate::pipeline::acl::CheckCache;
 use crate::pipeline::auth;
 use crate::tree::{Change, View};
@@ -34,6 +35,9 @@ const REPLY_BYTES_MAX: usize = i32::MAX as usize - 64;
 
 /// A catch-up gets only this part of a first slice, because a `setWatches` does not wait for memory before that slice.
 const CATCH_UP_DIVISOR: usize = 16;
+
+/// A reply of a known length gets its memory at once, up to this part of its limit. Growing in steps copies it many times.
+const RESERVED_DIVISOR: usize = 16;
 
 /// How far a request has got.
 struct Progress {
@@ -121,7 +125,7 @@ impl Answer<'_> {
         let frame = out.split_off(start);
         // Memory accounting does not count unused capacity.
         out.shrink_to_fit();
-        Begun::Unfinished(Box::new(Unfinished { progress, check_cache: self.check_cache, frame }))
+        Begun::Unfinished(Box::new(Unfinished { progress, check_cache: self.check_cache, frame, reserved: 0 }))
     }
 
     /// Runs the first slice of a `setWatches2` whose persistent watches catch up.
@@ -200,6 +204,8 @@ pub struct Unfinished {
     progress: Progress,
     check_cache: CheckCache,
     frame: Vec<u8>,
+    /// The length for which `frame` was allocated in advance.
+    reserved: usize,
 }
 
 impl Unfinished {
@@ -220,7 +226,7 @@ impl Unfinished {
             answer.add_watch_if_requested(&request, WatchKind::Data);
         }
         let progress = Progress { header, omitted: 0, form: Form::Whole };
-        Some(Box::new(Self { progress, check_cache: answer.check_cache, frame: vec![0; HEAD_BYTES] }))
+        Some(Box::new(Self { progress, check_cache: answer.check_cache, frame: vec![0; HEAD_BYTES], reserved: 0 }))
     }
 
     /// Repeats the catch-up of a client's unchecked `watches`, for the znodes that its `former` identities could not read.
@@ -234,7 +240,7 @@ impl Unfinished {
 
     fn of_catch_up(header: RequestHeader, catch_up: CatchUp) -> Box<Self> {
         let progress = Progress { header, omitted: 0, form: Form::CatchUp(Box::new(catch_up)) };
-        Box::new(Self { progress, check_cache: CheckCache::default(), frame: Vec::new() })
+        Box::new(Self { progress, check_cache: CheckCache::default(), frame: Vec::new(), reserved: 0 })
     }
 
     /// Whether it is a catch-up of persistent watches.
@@ -244,7 +250,7 @@ impl Unfinished {
 
     /// The memory of the read so far, without its request.
     pub fn bytes(&self) -> usize {
-        self.frame.len()
+        self.frame.len().max(self.reserved)
             + match &self.progress.form {
                 Form::List { .. } | Form::Whole => 0,
                 Form::Multi(multi) => multi.bytes(),
@@ -263,18 +269,26 @@ impl Unfinished {
     }
 
     /// Does about `bytes` of work. After the last slice, returns the reply's frame and the outcome.
+    #[expect(clippy::too_many_arguments, reason = "the arguments are unrelated, and callers hold them separately")]
     pub fn resume(
         &mut self,
         view: &View,
         options: &auth::Options,
         watches: &mut WatchTable,
+        lists: &mut ListCache,
         requester: &Requester<'_>,
         body: &[u8],
         bytes: usize,
     ) -> Option<(Vec<u8>, Outcome)> {
-        let mut answer = Answer { view, options, watches, requester, check_cache: mem::take(&mut self.check_cache) };
-        // The frame must not double, because the budget for buffers does not count its unused capacity.
-        if self.frame.capacity() - self.frame.len() < self.frame.len() / 16 {
+        let check_cache = mem::take(&mut self.check_cache);
+        let mut answer = Answer { view, options, watches, requester, check_cache, lists: Some(lists) };
+        if let Form::List { list: Some(list), .. } = &self.progress.form
+            && (self.frame.len()..requester.list_bytes_max / RESERVED_DIVISOR).contains(&list.end)
+        {
+            self.reserved = list.end;
+            self.frame.reserve_exact(list.end - self.frame.len());
+        } else if self.frame.capacity() - self.frame.len() < self.frame.len() / 16 {
+            // The frame must not double, because the budget for buffers does not count its unused capacity.
             self.frame.reserve_exact(self.frame.len() / 8);
         }
         let outcome = self.progress.resume(&mut answer, body, bytes, &mut self.frame, 0);

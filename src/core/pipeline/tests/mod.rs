@@ -4,6 +4,7 @@
 mod follow;
 mod golden;
 mod lead;
+mod lists;
 mod local;
 mod multi;
 mod passwords;

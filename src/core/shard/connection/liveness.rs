@@ -33,6 +33,7 @@ impl Shard {
         self.shed_stalled();
         self.shed_overdue_reads(now);
         self.report_watch_bytes();
+        self.trim_lists(now);
         self.clients.tick(now, |id| self.connections.live(id).is_some());
         self.refresh_limits();
         self.sampler.tick(now);

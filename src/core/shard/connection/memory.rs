@@ -2,7 +2,7 @@
 //!
 //! | Used part of the budget | Effect |
 //! |---|---|
-//! | an eighth: *tight* | A connection gets one large response at a time, and is read in small pieces. Responses share their large values. The server builds one long read at a time. |
+//! | an eighth: *tight* | A connection gets one large response at a time, and is read in small pieces. Responses share their large values. The server builds one long read at a time, and caches no lists. |
 //! | a quarter | Large requests wait. |
 //! | half: *short* | Large responses wait. A sixteenth goes on in each direction, so neither blocks the other. |
 //! | three quarters: *scarce* | The last long read pauses too. |
@@ -124,6 +124,11 @@ impl MemoryUsage {
     pub(crate) fn read_bytes_max(&self) -> usize {
         let spare = self.budget().min(self.spare());
         self.read_request_bytes_max().max(spare / 8 * 7)
+    }
+
+    /// The memory for this shard's cached lists. They give way to the buffers.
+    pub(crate) fn cached_bytes_max(&self) -> usize {
+        if self.is_tight() { 0 } else { self.budget().min(self.spare()) / 16 / self.shared.shards().max(1) }
     }
 
     /// How long the request of a read may be.

@@ -149,9 +149,9 @@ impl Shard {
         let Connection { session, identities, dialect, output, .. } = &mut self.connections[slot];
         let memory = self.memory.read_bytes_max();
         let requester = requester(&self.options, self.keeper, memory, (slot, *session, identities, dialect));
-        let (auth, out) = (&self.options.auth, &mut output.tail);
+        let (auth, watches, lists, out) = (&self.options.auth, &mut self.watches, &mut self.lists, &mut output.tail);
         let start = out.len();
-        let outcome = match read::begin(&self.version, auth, &mut self.watches, &requester, bytes, header, body, out) {
+        let outcome = match read::begin(&self.version, auth, watches, lists, &requester, bytes, header, body, out) {
             read::Begun::Answered(outcome) => outcome,
             read::Begun::Unfinished(unfinished) => return Err(unfinished),
         };

@@ -78,7 +78,8 @@ impl Shard {
                 let (watches, received) = (self.watches.unchecked().take(Watcher(slot)), connection.arrived);
                 let mut unfinished = read::Unfinished::after_login(header, watches, former);
                 // The new identity already gets live events. So the catch-up must take effect now, to stay ahead of them.
-                let end = unfinished.resume(&self.version, &self.options.auth, &mut self.watches, &requester, &[], 0);
+                let (auth, watches, lists) = (&self.options.auth, &mut self.watches, &mut self.lists);
+                let end = unfinished.resume(&self.version, auth, watches, lists, &requester, &[], 0);
                 assert!(end.is_none(), "a catch-up has ended in its first slice");
                 self.begin_long_read(slot, header, Body::InInput(body.len()), received, unfinished);
                 return Ok(Cost::Unfinished);

@@ -200,7 +200,8 @@ impl Shard {
         let requester = requester(&self.options, self.keeper, memory, (id.slot, *session, identities, dialect));
         let (view, bytes) = (read.version(&self.version).clone(), self.options.read_step_bytes());
         let body = read.body.bytes(input.rest());
-        match read.unfinished.resume(&view, &self.options.auth, &mut self.watches, &requester, body, bytes) {
+        let (auth, watches, lists) = (&self.options.auth, &mut self.watches, &mut self.lists);
+        match read.unfinished.resume(&view, auth, watches, lists, &requester, body, bytes) {
             None => self.on_slice_done(index),
             Some((frame, outcome)) => self.finish_long_read(index, frame, outcome),
         }

@@ -275,3 +275,30 @@ fn a_large_read_keeps_its_place_among_smaller_ones_on_a_busy_shard() {
         rig.finish();
     }
 }
+
+#[test]
+fn cached_lists_are_bounded_and_give_way_to_buffers_and_to_time() {
+    let mut server = servers().next().expect("the server with one shard");
+    let list = |rig: &mut Rig| {
+        rig.send(0, OpCode::GET_CHILDREN, &body("/b", &[]));
+        rig.finish();
+        assert!(rig.frames(0)[0].len() > VALUE);
+        rig.shard.cached_list_bytes()
+    };
+    let rig = &mut server.0[0];
+    // A slice holds only a part of this list's one portion.
+    rig.shard.options.read_bytes_at_once = 2 * VALUE;
+    assert!((VALUE..BUDGET / 16).contains(&list(rig)));
+    rig.shard.memory.account(0, BUDGET / 4);
+    rig.shard.tick();
+    rig.shard.memory.account(BUDGET / 4, 0);
+    assert_eq!((rig.shard.cached_list_bytes(), list(rig)), (0, 0), "memory was tight");
+    rig.shard.shared.report_memory(BUDGET as u64 / 2, BUDGET as u64);
+    rig.pass(TICK);
+    assert!(list(rig) < VALUE / 10, "little memory is free");
+    rig.shard.shared.report_memory(u64::MAX, u64::MAX);
+    rig.pass(TICK);
+    assert!(list(rig) > VALUE);
+    rig.pass(2 * LISTS_KEPT + TICK);
+    assert_eq!(rig.shard.cached_list_bytes(), 0, "nobody has read the list");
+}

@@ -43,6 +43,7 @@ mod heap;
 mod iter;
 mod node;
 mod part;
+mod portion;
 mod shared;
 mod spare;
 #[cfg(test)]
@@ -65,6 +66,7 @@ use node::{
     BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag,
 };
 use part::Part;
+pub(crate) use portion::NodeId;
 pub use shared::{SharedBytes, SharedStr};
 
 /// Copies an entry for a new version. An entry with nested maps implements this instead of `Clone`, because the copy

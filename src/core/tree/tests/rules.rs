@@ -606,27 +606,21 @@ fn a_descent_visits_parents_first_while_the_tree_changes() {
 }
 
 #[test]
-fn visit_children_yields_all_children_in_iterator_order() {
+fn portions_have_all_children_in_iterator_order() {
     let mut world = World::new();
     let mut have = 0;
     world.create("/a", "");
-    for count in [0, 1, 2, 31, 32, 33, 64, 100] {
+    for count in [0, 1, 2, 31, 32, 33, 64, 128, 129, 200] {
         while have < count {
             world.create(&format!("/a/n{have}"), "");
             have += 1;
         }
+        let (listing, mut paths) = (world.tree.view().list_children(world.znode("/a")), Portion::new());
         let mut together = Vec::new();
-        assert_eq!(world.znode("/a").visit_children(None, usize::MAX, |name| together.push(name.to_owned())), None);
-        for bytes in [0, 20, 300] {
-            let mut sliced = Vec::new();
-            let mut visit =
-                |from: Option<&_>| world.znode("/a").visit_children(from, bytes, |name| sliced.push(name.to_owned()));
-            let mut cursor = visit(None);
-            assert!(cursor.is_some() || count < 64);
-            while let Some(from) = cursor {
-                cursor = visit(Some(&from));
-            }
-            assert_eq!(sliced, together, "{count} children in slices of {bytes} bytes");
+        for index in 0..listing.portions() {
+            listing.read(index, &mut paths);
+            together.extend(paths.iter().map(|path| path["/a/".len()..].to_owned()));
+            assert_eq!(listing.stamp(index), None, "the writer's view changes in place");
         }
         assert!(together.iter().eq(world.znode("/a").children()), "order of {count} children");
         together.sort();

@@ -1,6 +1,7 @@
 //! Tests that the responses to four-letter commands have the same format as Apache's. The reference is Debian's
 //! ZooKeeper 3.8.0. Where 3.9 differs, the reference is the source code of 3.9.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
@@ -11,6 +12,7 @@ use zoo_core::time::WallTime;
 use super::super::four_letter::ALL_COMMANDS;
 use super::super::keyed::Keyed;
 use super::super::metrics::{Counter, Latency, Measure, Metrics};
+use super::super::session_paths::SessionPaths;
 use super::super::status::{
     About, ConfStatus, ConnectionSession, EnsembleStatus, EnvironmentStatus, LeaderStatus, MemberStatus, MemoryStatus,
     MonitorStatus, ResponseBytes, ServerStatus, SessionStatus,
@@ -66,6 +68,7 @@ fn monitor() -> MonitorStatus {
         ephemerals: 2,
         approximate_data_bytes: 54,
         watches: 4,
+        cached_list_bytes: 5,
         global_sessions: 1,
         local_sessions: 0,
         response_bytes: Some(ResponseBytes { last: 16, min: 16, max: 90 }),
@@ -75,6 +78,12 @@ fn monitor() -> MonitorStatus {
         open_files: Some(41),
         open_files_max: Some(20_000),
     }
+}
+
+fn paths(pairs: &[(SessionId, &str)]) -> SessionPaths {
+    let mut paths = SessionPaths::default();
+    pairs.iter().for_each(|(session, path)| paths.add(path, &[*session]));
+    paths
 }
 
 /// Returns the status of a server with three connections. The first has a session with two ephemeral znodes and three
@@ -95,7 +104,6 @@ fn status() -> Status {
     asking.received = 1;
     asking.sent = 0;
     asking.expires = None;
-    let paths = |paths: &[&str]| paths.iter().map(|&path| path.to_owned()).collect::<BTreeSet<_>>();
     Status {
         transfer_refused: None,
         admin_port: None,
@@ -139,9 +147,15 @@ fn status() -> Status {
         ],
         sessions: SessionStatus {
             expiring: BTreeMap::from([(WallTime(1_795_358_808_000), BTreeSet::from([SESSION]))]),
-            ephemerals: BTreeMap::from([(SESSION, paths(&["/e1", "/e2"]))]),
+            ephemerals: paths(&[(SESSION, "/e2"), (SESSION, "/e1")]),
         },
-        watches: BTreeMap::from([(SESSION, paths(&["/e1", "/e2", "/none"])), (SessionId(0x2), paths(&["/e1"]))]),
+        watches: paths(&[
+            (SESSION, "/none"),
+            (SESSION, "/e1"),
+            (SESSION, "/e2"),
+            (SessionId(0x2), "/e1"),
+            (SESSION, "/e1"),
+        ]),
         watch_summary: WatchSummary { watchers: 2, paths: 3, watches: 4 },
         monitor: monitor(),
         ensemble: None,

@@ -128,6 +128,8 @@ pub(super) fn families(status: &Status, data: &ScrapeData) -> Vec<Family> {
     }));
     if let Some(progress) = &data.progress {
         families.extend(of_progress(status));
+        families
+            .push(gauge("zoo_list_cache_bytes", "The memory of cached lists.").with(status.monitor.cached_list_bytes));
         families.extend(progress.voting.iter().flat_map(of_member));
     }
     if let Some(process) = &data.process {

@@ -32,7 +32,7 @@ use crate::monitor::StatusReports;
 use crate::monitor::list_query::connection_status;
 use crate::monitor::query::{Query, QueryResult, ShardLists, ShardPart};
 
-/// Whether the command's output must be built on a helper thread.
+/// Whether the command's output must be built on a helper thread, unless it turns out to be short.
 fn needs_helper_thread(command: FourLetterCommand) -> bool {
     let needs = admin::needs(command);
     needs.memory || needs.dir_bytes || needs.monitor || needs.connections || needs.sessions || needs.watches
@@ -136,7 +136,11 @@ impl Host {
     /// Sends this shard's part of a query's answer to the replica.
     pub(super) fn answer_query(self: Rc<Self>, shard: &mut Shard, query: Query) {
         let mut lists = ShardLists::new(self.shared.listings.begin());
+        if query.kind == QueryKind::WatchCounts {
+            lists.counted.read_counters(shard.watches());
+        }
         match query.kind {
+            QueryKind::WatchCounts if shard.is_alone() => self.send_part(shard, query, Ok(lists)),
             QueryKind::Watches | QueryKind::WatchCounts => shard.defer(
                 Ok(lists),
                 move |shard, lists| list_some_watches(shard, query.kind, lists),
@@ -162,6 +166,7 @@ impl Host {
             stats: if query.kind == QueryKind::ResetStats { std::mem::take(stats) } else { stats.clone() },
             outstanding: shard.connections().values().map(|connection| connection.outstanding() as u64).sum(),
             watches: shard.watches().len() as u64,
+            cached_list_bytes: shard.cached_list_bytes() as u64,
             lists,
         };
         self.queries.borrow_mut().push_back(ToReplicaInbox::QueryPart(query, Box::new(part)));
@@ -176,7 +181,7 @@ impl Host {
         }
         let Some(command) = self.waiters.borrow_mut().command(ticket) else { return };
         let reports = self.status_reports(shard, command, query_result);
-        if !needs_helper_thread(command) {
+        if !needs_helper_thread(command) || reports.is_short() {
             self.reply_to_waiters(shard, ticket, reports.into_text());
             return;
         }
@@ -299,9 +304,7 @@ fn list_some_watches(shard: &Shard, kind: QueryKind, result: &mut Result<ShardLi
     let Ok(lists) = result else { return false };
     let session_of = |watcher: Watcher| Some(shard.connections().get(watcher.0)?.session);
     let has_more = match kind {
-        QueryKind::WatchCounts => {
-            lists.counted.add_slice(shard.watches(), |path| shard.version().hash(path), session_of)
-        }
+        QueryKind::WatchCounts => lists.counted.add_slice(shard.watches(), |path| shard.version().hash(path)),
         _ => lists.watched.add_slice(shard.watches(), session_of),
     };
     if let Err(error) = lists.reservation.resize(lists.watched.bytes() + lists.counted.bytes()) {
