@@ -6,7 +6,7 @@
 
 A missed target is no error. The exit code is 1 if something could not be measured: a server died, a write was lost, or
 the machine lacks something. It needs root, 20 GiB of memory, and 80 GiB in ZOO_TEST_TMP (default: target/compare/data).
-Apache is Debian's release, unless ZOO_APACHE_CP names another class path. Those of distance and applications run the newest release.
+Apache is Debian's release, unless ZOO_APACHE_CP names another class path. Operations, distance and applications use the newest.
 """
 
 import argparse
@@ -32,20 +32,21 @@ from benches.compare.topics import (
     floods,
     large_trees,
     matrix,
+    operations,
     scaling,
     sessions,
     writes,
 )
 from tests.system.lib.servers import check_no_deaths
 
-TOPICS = (writes, large_trees, backup, damage, sessions, scaling, backends, floods, failover, distance, matrix, applications)
+TOPICS = (operations, writes, large_trees, backup, damage, sessions, scaling, backends, floods, failover, distance, matrix, applications)
 MEASUREMENTS = {each.__name__.replace("_", "-"): each for topic in TOPICS for each in topic.MEASUREMENTS}
 
 
-def measure(name, is_quick):
+def measure(name, options):
     """Returns the rows only when all servers have stopped, because a death voids the figures."""
     try:
-        with Run(is_quick) as run:
+        with Run(options.quick, options.beside, options.rows) as run:
             return list(MEASUREMENTS[name](run))
     finally:
         check_no_deaths()
@@ -62,6 +63,8 @@ def parse():
     parser.add_argument("names", nargs="*", default=list(MEASUREMENTS), metavar="NAME", help="default: all")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument("--no-set-up", action="store_true", help="skip the packages and the server's build. ZOO_SERVER may name a binary")
+    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build for `operations`; may be repeated")
+    parser.add_argument("--rows", default="", metavar="PATTERN", help="only the rows of `operations` that match this regular expression")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"there is no measurement {unknown[0]}; --help lists them")
@@ -80,7 +83,7 @@ def main():
         print(f"\n{name}: {MEASUREMENTS[name].__doc__}", flush=True)
         begin = time.monotonic()
         try:
-            rows = measure(name, options.quick)
+            rows = measure(name, options)
         except Exception:
             print(f"{traceback.format_exc()}NOT MEASURED: {name}")
             broken.append(name)

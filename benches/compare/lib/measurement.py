@@ -1,6 +1,7 @@
 """A measurement of benches/compare/targets is a function that takes a `Run`, and yields rows."""
 
 import collections
+import re
 import statistics
 from contextlib import ExitStack
 from pathlib import Path
@@ -26,9 +27,12 @@ def row(name, value, unit="", *, at_least=None, at_most=None):
 class Run(ExitStack):
     """Owns the servers and folders of a measurement, or of one of its rounds."""
 
-    def __init__(self, is_quick):
+    def __init__(self, is_quick, other_builds=(), rows=""):
         super().__init__()
-        self.is_quick = is_quick
+        self.is_quick, self.other_builds, self.rows = is_quick, other_builds, rows
+
+    def is_wanted(self, name: str) -> bool:
+        return re.search(self.rows, name) is not None
 
     def size(self, usual, quick=1):
         return quick if self.is_quick else usual

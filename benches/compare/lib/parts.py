@@ -112,7 +112,7 @@ class Part:
     def compare(self, workloads):
         self.warm_apache(workloads)
         for workload in workloads:
-            for side in in_turns(SIDES, self.options.rounds):
+            for side in in_turns([side for side in SIDES if side != ETCD or workload.suits_etcd], self.options.rounds):
                 self.measure(side, workload, self.seconds(workload))
 
 

@@ -13,6 +13,7 @@ class Workload:
     options: dict = field(hash=False)
     seconds: int = 10
     to_follower: bool = False  # otherwise the connections are spread over all servers
+    suits_etcd: bool = True
 
     @property
     def rate(self):
@@ -32,6 +33,8 @@ MANY_READERS = Workload("Reads, 10,000 × 1", "get", clients(10_000))
 WATCH = Workload("Watch events, 1,000 watchers", "watch", {"watchers": 1000})
 FIXED_RATE = Workload("10,000 requests/s, 20 % writes", "mix", clients(32, 64) | {"rate": 10_000, "write_percent": 20}, seconds=20)
 PIPELINED_READS = Workload("Reads, 32 × 32", "get", clients(32, 32))
+# The mix that RaftKeeper publishes. etcd has no children to list.
+LIST_MIX = Workload("RaftKeeper's mix with lists, 32 × 32", "list-mix", clients(32, 32), suits_etcd=False)
 LONE_WRITE_THREE = Workload("Three servers, one write at a time", "set", clients(1), to_follower=True)
 
 # These run long enough to include one of our snapshots, which are up to two million writes apart.
@@ -54,6 +57,6 @@ CAPPED = {
     LARGE_BYTES: [Workload("Writes of 100 KB, 16 × 4", "set", clients(16, 4), seconds=30)],
 }
 
-ONE_SERVER = [LONE_WRITE, PACED_WRITE, LOCK, READS, MANY_READERS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES, MIXED]
+ONE_SERVER = [LONE_WRITE, PACED_WRITE, LOCK, READS, MANY_READERS, WATCH, FIXED_RATE, PIPELINED_READS, PIPELINED_WRITES, MIXED, LIST_MIX]
 THREE_SERVERS = [LONE_WRITE_THREE, PIPELINED_WRITES_THREE]
 FIXED_RATES = {workload.name: workload.rate for workload in ONE_SERVER if workload.rate}
