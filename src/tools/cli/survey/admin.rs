@@ -215,7 +215,10 @@ pub(in crate::cli) fn success(response: Value) -> Result<Value, String> {
 
 /// Whether the response comes from another program, such as Apache's server, or from an earlier release.
 pub(in crate::cli) fn lacks_command(response: &Value) -> bool {
-    response["error"].as_str().map_or(!response["command"].is_string(), |error| error.starts_with("Unknown command"))
+    match response["error"].as_str() {
+        Some(error) => error.starts_with("Unknown command"),
+        None => !response["command"].is_string(),
+    }
 }
 
 /// The members that could not be asked, for `--json`.
