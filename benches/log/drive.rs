@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::disk::{BLOCK_LEN, Completion, Disk, FileId};
-use zoo_core::storage::engine::{Command, LogCore, Options, Report};
+use zoo_core::storage::engine::{Command, LogCore, Options, Report, RoomState};
 use zoo_core::storage::log::format::{FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, segment_name};
 use zoo_core::storage::log::{Batch, BatchBuilder};
 use zoo_core::storage::recovery;
@@ -158,7 +158,7 @@ impl Log {
             match report {
                 Report::Durable { through, .. } => self.under_way.retain(|&last| last > through),
                 Report::SnapshotDone(_) => self.snapshots_done += 1,
-                Report::Space { full, .. } => assert!(!full, "the disk is full"),
+                Report::Room(room) => assert!(room.state != RoomState::Full, "the disk is full"),
                 Report::SnapshotFailed { error, .. } | Report::Failed(error) => panic!("the log failed: {error}"),
                 _ => {}
             }

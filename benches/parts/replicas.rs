@@ -13,7 +13,7 @@ use zoo_core::replica::message::{Connect, ServingState, ShardBatch, ShardItem, T
 use zoo_core::replica::{EnsembleOptions, Epochs, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::disk::Took;
-use zoo_core::storage::engine::{Command, Report};
+use zoo_core::storage::engine::{Command, Report, Room};
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::txn::Txn;
 use zoo_core::zab::{History, HistoryOptions};
@@ -55,7 +55,7 @@ impl Replicas {
                 1 => Replica::new(replica_options(), pipeline, now()),
                 _ => Replica::join(replica_options(), member, pipeline, Epochs::default(), history, now()),
             };
-            let inbox = vec![Event::Log(Report::Space { admit_through: u64::MAX / 2, full: false })];
+            let inbox = vec![Event::Log(Report::Room(Room { admit_through: u64::MAX / 2, ..Room::UNLIMITED }))];
             Server {
                 replica,
                 inbox,

@@ -86,7 +86,7 @@ impl Writes {
             self.core.confirm(&mut self.disk);
             while let Some(report) = self.core.poll_report() {
                 idle = false;
-                assert!(matches!(report, Report::Durable { .. } | Report::Space { .. }), "the log reported {report:?}");
+                assert!(matches!(report, Report::Durable { .. } | Report::Room(_)), "the log reported {report:?}");
                 self.replica.handle(now(), Event::Log(report));
             }
             self.replica.end_turn(now());

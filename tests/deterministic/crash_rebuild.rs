@@ -213,7 +213,7 @@ impl Member {
                         keep_last(&mut self.promise.accepted);
                         keep_last(&mut self.promise.current);
                     }
-                    Report::Space { .. }
+                    Report::Room(_)
                     | Report::SnapshotDone(_)
                     | Report::Purged { .. }
                     | Report::Kept { .. }

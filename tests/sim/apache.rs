@@ -19,7 +19,7 @@ use zoo_core::replica::message::ServingState;
 use zoo_core::replica::{EnsembleOptions, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::disk::Disk;
-use zoo_core::storage::engine::{LogCore, Report};
+use zoo_core::storage::engine::LogCore;
 use zoo_core::storage::recovery;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
@@ -34,7 +34,7 @@ use crate::ensemble;
 use crate::files::Configurations;
 use crate::network::server_id;
 use crate::random::Random;
-use crate::server::{SESSION_RESERVE_BYTES, record};
+use crate::server::record;
 use crate::world::World;
 
 /// The value of `jute.maxbuffer` in the simulation. A real server's default is 1 MiB.
@@ -110,12 +110,7 @@ impl Member {
                 }
             }
             self.run_log();
-            while let Some(mut report) = self.core.poll_report() {
-                if let Report::Space { admit_through, .. } = &mut report {
-                    *admit_through += SESSION_RESERVE_BYTES;
-                }
-                events.push_back(Event::Log(report));
-            }
+            events.extend(std::iter::from_fn(|| self.core.poll_report()).map(Event::Log));
         }
     }
 

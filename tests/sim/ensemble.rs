@@ -224,7 +224,7 @@ impl World {
         }
         // The leader chooses a DIFF based on its history in memory, which can reach further back than its log (seed
         // 182592). If the log no longer has the records, the learner reconnects and gets a snapshot.
-        let may_be_gone = process.was_full || after < process.purgeable_through;
+        let may_be_gone = process.was_limited || after < process.purgeable_through;
         let is_diff = process.measured.take_if(|measured| *measured == after).is_some();
         let mut bytes = Vec::new();
         let read = read_between(&mut process.disk, after, through, |records| {

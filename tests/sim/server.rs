@@ -21,15 +21,14 @@ use std::time::Duration;
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
-use zoo_core::replica::MemoryReport;
-use zoo_core::replica::Replica;
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
+use zoo_core::replica::{MemoryReport, Replica, USUAL_RECORD_LEN};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::{Disk, DiskError};
-use zoo_core::storage::engine::{Command, LogCore, Report};
+use zoo_core::storage::engine::{Command, LogCore, Report, RoomState};
 use zoo_core::storage::epochs::EpochChange;
 use zoo_core::storage::log::{Batch, BatchBuilder, LogIndex};
 use zoo_core::storage::recovery;
@@ -72,11 +71,8 @@ const LOG_TICK: Duration = Duration::from_millis(50);
 /// The longest time that a thread takes to wake up.
 pub const WAKE_UP_MAX: u64 = 20_000;
 
-/// The replica reserves this much log space for creating and closing sessions. Simulated segments are far smaller, so
-/// the reserve would leave no space for other writes. The simulator therefore adds this amount to the space that it
-/// reports to the replica. The replica may then admit a record that does not fit on the disk. That record simply waits
-/// in the log core, as a session's record would have to.
-pub const SESSION_RESERVE_BYTES: u64 = 4 << 20;
+/// The log space for sessions. It is scaled down with the records, so that short runs fill segments and volumes.
+const SESSION_RESERVE_BYTES: u64 = 4 * RECORD_LEN_MAX as u64;
 
 /// How a process ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -208,9 +204,9 @@ pub struct Process {
     pub logged_since_snapshot: u64,
     /// Whether the log has reported that the disk is full.
     pub is_full: bool,
-    /// Whether the disk has been full at any time since this process started. If so, the log records that were kept for
+    /// Whether the disk has had a limit at any time since this process started. If so, the log records that were kept for
     /// learners may have been purged.
-    pub was_full: bool,
+    pub was_limited: bool,
     /// The zxid in the latest `Command::Keep`. That command tells the log core to keep all records after this zxid.
     kept_after: Option<Zxid>,
     /// The zxid in the latest `Command::Measure`.
@@ -281,12 +277,11 @@ impl World {
         zoo_core::storage::engine::Options {
             segment_len: self.plan.segment_len,
             record_len_max: RECORD_LEN_MAX,
-            force_sync: true,
             snapshots_retained: SNAPSHOTS_RETAINED,
             keeps_log_for_learners: self.plan.is_ensemble(),
-            short_segments: None,
-            scrub_interval: None,
+            ..Default::default()
         }
+        .with_short_segments(USUAL_RECORD_LEN, SESSION_RESERVE_BYTES)
     }
 
     pub fn replica_options(&self, seed: u64) -> Options {
@@ -403,7 +398,7 @@ impl World {
                     dials: BTreeMap::new(),
                     logged_since_snapshot: 0,
                     is_full: false,
-                    was_full: false,
+                    was_limited: false,
                     kept_after: None,
                     measured: None,
                     purgeable_through: Zxid::ZERO,
@@ -896,7 +891,7 @@ impl World {
             Command::Snapshot(_)
             | Command::EmergencySnapshot(_)
             | Command::Unload
-            | Command::PurgeToNewest
+            | Command::Estimate(_)
             | Command::Hold(_)
             | Command::Tick
             | Command::Close => {}
@@ -1107,15 +1102,15 @@ impl World {
                     self.ledger.durable(server, through);
                     self.note(13, through.0 as u64);
                 }
-                Report::Space { ref mut admit_through, full } => {
+                Report::Room(room) => {
+                    let full = room.state != RoomState::Ok;
                     // A server cannot take snapshots while its disk is full. So count only the records that it logs
                     // after the disk has space again (seed 324954).
                     if full || process.is_full {
                         process.logged_since_snapshot = 0;
                     }
                     process.is_full = full;
-                    process.was_full |= full;
-                    *admit_through += SESSION_RESERVE_BYTES;
+                    process.was_limited |= room.snapshot_room < u64::MAX / 2;
                     self.ledger.may_refuse_writes |= full;
                 }
                 Report::SnapshotDone(done) => {
@@ -1132,8 +1127,7 @@ impl World {
                 // Simulated trees are so small that a snapshot would nearly always be shorter than the log.
                 Report::Measured { ref mut bytes, .. } => *bytes = bytes.map(|bytes| bytes >> (self.plan.seed % 4 * 4)),
                 // These only cause log messages.
-                Report::Room(_) => {}
-                Report::Purged { .. } | Report::PurgingToNewest { .. } | Report::Kept { .. } => continue,
+                Report::Purged { .. } | Report::GivingUp { .. } | Report::Kept { .. } => continue,
                 Report::Truncated { through } => {
                     let is_unloaded = process.core_mut().is_unloaded();
                     let truncated = self.ledger.disk_states[server].truncate(through);
@@ -1175,8 +1169,9 @@ impl World {
                     self.disk_failed(server, &error);
                     return false;
                 }
+                // The scrub is off, but a snapshot is read back before older ones are given up.
                 Report::Files(_) | Report::SnapshotNeeded | Report::Scrub(_) => {
-                    panic!("no other program changes the files of a running server, and the scrub is off")
+                    assert!(self.servers[server].rot.is_rotten(), "{report:?}, although nothing has changed the files");
                 }
                 Report::Closed => {
                     // A save waits for the records before it, which a full disk may never take.

@@ -203,6 +203,8 @@ impl Event {
     }
 
     pub(super) fn space(admit_through: u64, full: bool) -> Self {
-        Self::Log(Report::Space { admit_through, full })
+        use crate::storage::engine::{Room, RoomState};
+        let (state, spare) = if full { (RoomState::Full, 0) } else { (RoomState::Ok, u64::MAX) };
+        Self::Log(Report::Room(Room { admit_through, state, spare, ..Room::UNLIMITED }))
     }
 }

@@ -95,7 +95,6 @@ impl Replica {
             Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
             Event::Log(Report::SnapshotFailed { .. }) => self.common.handle_snapshot_ended(None),
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
-            Event::Log(Report::Room(room)) => self.common.note_room(room),
             Event::Tick => self.tick(),
             Event::Stop => {
                 // A server that does not lead, or has no successor, just stops.

@@ -419,7 +419,9 @@ impl DurableTree {
     fn take_report(&mut self, report: Report) {
         match report {
             Report::Durable { through, .. } => self.durable = through,
-            Report::Space { admit_through, full } => (self.admit_through, self.full) = (admit_through, full),
+            Report::Room(room) => {
+                (self.admit_through, self.full) = (room.admit_through, room.state != engine::RoomState::Ok)
+            }
             // No ticks come here, so a failed restore would never be retried.
             Report::Failed(error) | Report::Files(FileEvent::RestoreFailed { error }) => self.failed = Some(error),
             Report::SnapshotNeeded => self.offer_snapshot(),

@@ -38,8 +38,6 @@ const FAILING_INTERVALS: u32 = 3;
 const LAG_MAX: Duration = Duration::from_mins(5);
 /// How often a lasting problem is logged.
 const REMINDER_PERIOD: Duration = Duration::from_mins(5);
-/// The hold leaves at least this fraction of the disk free.
-const FREE_PARTS: u64 = 10;
 
 /// What the archiver shares with the replica and the log thread.
 pub(super) struct Exchange {
@@ -91,12 +89,9 @@ impl Exchange {
 
     /// The log thread's side.
     pub(super) fn meet_log(&self, core: &mut LogCore) {
-        let spare = |(free, size): (u64, u64)| (core.held_bytes() + free).saturating_sub(size / FREE_PARTS);
-        // Measuring the disk takes system calls, so do it only once the hold keeps something.
-        let spare = (core.held_bytes() > 0).then(|| process::disk_space(&self.log_folder).map(spare));
         core.handle(Command::Hold(Hold {
             after: Zxid(self.needs_after.load(Ordering::Relaxed)),
-            bytes_max: self.options.hold_bytes.min(spare.flatten().unwrap_or(u64::MAX)),
+            bytes_max: self.options.hold_bytes,
             snapshot: Some(Zxid(self.needs_snapshot.load(Ordering::Relaxed))).filter(|zxid| *zxid >= Zxid::ZERO),
         }));
         self.held_bytes.store(core.held_bytes(), Ordering::Relaxed);

@@ -218,7 +218,7 @@ impl Reporter<'_> {
                 }
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
                 Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
-                Report::Purged { .. } | Report::PurgingToNewest { .. } => continue,
+                Report::Purged { .. } | Report::GivingUp { .. } => continue,
                 Report::Files(FileEvent::Lost { ref files }) => {
                     self.activity.counters.add(Counter::LostFiles, files.len() as u64);
                 }
@@ -226,9 +226,6 @@ impl Reporter<'_> {
                     self.count_scrub_event(event);
                     continue;
                 }
-                // Only a leader that has every committed write sends a snapshot or records. So the damaged files may go.
-                Report::InstallFailed { .. } => core.give_up_damaged_files(),
-                Report::Space { full: true, .. } if core.durable() > Zxid::ZERO => core.give_up_damaged_files(),
                 Report::Installed { zxid } => self.upkeep.on_history(zxid),
                 Report::Durable { through, took } => {
                     self.upkeep.on_durable(through);
@@ -285,11 +282,11 @@ fn log_report(report: &Report) {
         Report::Purged { files } => {
             tracing::info!(target: "storage", files = files.join(", "), "purged old snapshots or log segments");
         }
-        Report::PurgingToNewest { zxid } => tracing::warn!(
+        Report::GivingUp { left } => tracing::warn!(
             target: "storage",
-            kept_zxid = %zxid,
-            "too little disk space to rejoin the ensemble, purging all but the newest snapshot and the log after it; \
-             the current data stays complete. Free disk space or enlarge the volume"
+            snapshots_left = left,
+            "too little disk space for the retained snapshots, purging the oldest one; the current data stays complete. \
+             Free disk space or enlarge the volume"
         ),
         Report::Files(event) => log_file_event(event),
         Report::Scrub(event) => log_scrub_event(event),

@@ -3,6 +3,7 @@
 import os
 import re
 import shutil
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -40,7 +41,7 @@ def overwrite(server, count, size, window=1, znodes=1):
 
 def check_never_full(*servers):
     for server in servers:
-        assert not re.findall(".*(?:disk is full:|disk space to rejoin|no disk space|snapshot failed).*", server.log()), server.name
+        assert not re.findall(".*(?:disk is full:|disk space for the retained|no disk space|snapshot failed).*", server.log()), server.name
 
 
 @pytest.mark.parametrize(
@@ -142,7 +143,7 @@ def test_a_member_takes_the_log_if_the_leaders_snapshot_does_not_fit(new_ensembl
     overwrite(ensemble[1], 560, 100_000, 8, znodes)
     wait_for("the next segment", lambda: len(data_files(disk, "log.")) > len(used_segments(disk)))
     ensemble.kill(1)
-    overwrite(leader, 260, 100_000, 8, 200)
+    overwrite(leader, 240, 100_000, 8, 200)
     with open(Path(disk, "ballast"), "wb") as ballast:
         os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - 15 * MIB)
     ensemble.kill(2)
@@ -170,9 +171,52 @@ def test_a_member_gives_up_its_older_snapshots_to_rejoin(new_ensemble, mount, mi
     ensemble[1].spawn()
     missed = ensemble.zxid(leader.identity)
     ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
-    assert re.search("WARN .*too little disk space to rejoin", ensemble[1].log())
+    assert re.search("WARN .*too little disk space for the retained snapshots", ensemble[1].log())
     with Client(ensemble[1]) as own, Client(leader) as other:
         assert all(own.get(f"/value{number}").data == other.get(f"/value{number}").data for number in range(50))
+
+
+def test_full_followers_do_not_end_reads(new_ensemble, mount):
+    """Their logs are all the space that they have, and the tree has outgrown the free space since their last snapshot."""
+    disks = {number: mount("tmpfs", 100) for number in (1, 2)}
+    ensemble = new_ensemble(config=SAMPLE_CONFIG, folders=disks)
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    term, value = ensemble.term(), os.urandom(500_000)
+    with Client(leader) as client:
+        for disk in disks.values():
+            wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
+            with open(Path(disk, "ballast"), "wb") as ballast:
+                os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - MIB)
+        assert {client.create(f"/{number}", value).err for number in range(8)} == {OK}
+        assert {client.set("/0", value).err for _ in range(40)} == {OK, SYSTEM_ERROR}
+    for member in 50 * list(ensemble.members.values()):
+        with Client(member) as reader:
+            assert reader.get("/7").data == value
+    assert ensemble.term() == term
+
+
+@full
+@pytest.mark.btrfs
+def test_writes_of_many_times_a_quota(start_server, mount):
+    """The file system shows far more free space. The tree has 10 MB."""
+    disk = mount("btrfs", 4096)
+    for command in ("quota", "enable", disk), ("subvolume", "create", f"{disk}/data"), ("qgroup", "limit", "300M", f"{disk}/data"):
+        subprocess.run(["btrfs", *command], check=True, capture_output=True)
+    server, value = start_server({"dataDir": f"{disk}/data"}), os.urandom(100_000)
+    overwrite(server, 100, len(value), 1, 100)
+    with Client(server) as client:
+        for number in range(6000):
+            wait_for("the write", lambda number=number: client.set(f"/value{number % 100}", value).err == OK)
+
+
+def test_writes_on_a_file_system_without_a_size(start_server, mount):
+    """ramfs shows neither a size nor free space. That is no reason for short segments, or for giving up files."""
+    disk = mount("ramfs")
+    server = start_server({"dataDir": disk})
+    overwrite(server, 200, 100_000)
+    check_never_full(server)
+    assert max(Path(file).stat().st_size for file in data_files(disk, "log.")) == 64 * MIB
 
 
 def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):

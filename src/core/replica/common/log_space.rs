@@ -5,50 +5,55 @@
 //! a segment when it arrives.
 
 use crate::pipeline::TXN_OVERHEAD_BYTES;
+use crate::storage::engine::Room;
 
 /// The longest record for which the log guarantees space in advance. It covers all records that one request causes with
 /// the default `jute.maxbuffer`.
 pub const USUAL_RECORD_LEN: usize = (2 << 20) + TXN_OVERHEAD_BYTES;
 
-/// Log space reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
-pub(crate) const SESSION_RESERVE_BYTES: u64 = 4 << 20;
-
-/// The space in bytes that the log must guarantee in addition to [`USUAL_RECORD_LEN`], whatever the segment size.
-/// It equals `SESSION_RESERVE_BYTES`, because ordinary writes cannot use that reserve. Without this extra space, a
-/// record of that length might never fit, and would block all later records.
-pub const LOG_SPACE_EXTRA_BYTES: u64 = SESSION_RESERVE_BYTES;
+/// The space in bytes that the log must guarantee in addition to [`USUAL_RECORD_LEN`], whatever the segment size. It is
+/// reserved for creating and closing sessions, so that clients can still connect and read on a full disk.
+pub const LOG_SPACE_EXTRA_BYTES: u64 = Room::UNLIMITED.reserve;
 
 /// Tracks how much of the log's guaranteed space is still free, as the difference of two running totals in bytes.
-/// `admit_through` is the space that the log has guaranteed so far. `consumed` is the sum of the *costs* of all batches
+/// [`Room::admit_through`] is the space that the log has guaranteed so far. `consumed` is the sum of the *costs* of all batches
 /// submitted so far. A batch's cost is an upper bound for the log space that it needs.
 #[derive(Debug)]
 pub(crate) struct LogSpace {
-    admit_through: u64,
+    room: Room,
     consumed: u64,
     is_disk_full: bool,
     is_exhausted: bool,
     is_quorum_full: bool,
-    /// The length of the longest record for which this server's volume has room, and the volumes of its followers.
-    record_room: u64,
+    /// The length of the longest record for which the volumes of the followers have room.
     followers_room: u64,
 }
 
 impl LogSpace {
     pub(super) const fn new() -> Self {
         Self {
-            admit_through: 0,
+            room: Room::UNLIMITED,
             consumed: 0,
             is_disk_full: false,
             is_exhausted: false,
             is_quorum_full: false,
-            record_room: u64::MAX,
             followers_room: u64::MAX,
         }
     }
 
+    /// The log's last report.
+    pub(crate) const fn room(&self) -> &Room {
+        &self.room
+    }
+
     /// Whether the log guarantees space for `cost` more bytes.
     pub(crate) const fn fits(&self, cost: u64) -> bool {
-        self.consumed + cost <= self.admit_through
+        self.consumed + cost <= self.room.admit_through
+    }
+
+    /// The part of `cost` more bytes for which it does not.
+    pub(crate) const fn ungranted(&self, cost: u64) -> u64 {
+        cost.saturating_sub(self.room.admit_through.saturating_sub(self.consumed))
     }
 
     /// The part of `len` bytes that must be guaranteed in advance, if the log never guarantees more than `usual`. The
@@ -93,12 +98,8 @@ impl LogSpace {
     }
 
     /// The length of the longest record for which the volume has room.
-    pub(crate) const fn record_room(&self) -> u64 {
-        self.record_room
-    }
-
-    pub(super) const fn set_record_room(&mut self, bytes: u64) {
-        self.record_room = bytes;
+    pub(crate) fn record_room(&self) -> u64 {
+        (self.room.spare / 2).max(self.room.record_len as u64)
     }
 
     pub(super) const fn set_followers_room(&mut self, bytes: u64) {
@@ -107,7 +108,13 @@ impl LogSpace {
 
     /// The length of the longest record that the volumes of this server and its followers can take.
     pub(super) fn record_len_max(&self) -> usize {
-        usize::try_from(self.record_room.min(self.followers_room)).unwrap_or(usize::MAX).max(USUAL_RECORD_LEN)
+        usize::try_from(self.record_room().min(self.followers_room)).unwrap_or(usize::MAX).max(self.room.record_len)
+    }
+
+    /// Returns whether the log must be told of `len`, the length of the next snapshot.
+    pub(super) fn correct_estimate(&mut self, len: u64) -> bool {
+        let wrong = self.room.snapshot_len.as_mut().filter(|assumed| assumed.abs_diff(len) > len / 16);
+        wrong.map(|assumed| *assumed = len).is_some()
     }
 
     pub(super) const fn consume(&mut self, cost: u64) {
@@ -115,9 +122,9 @@ impl LogSpace {
     }
 
     /// Applies the log core's report of how much space the log has.
-    pub(crate) fn update(&mut self, admit_through: u64, is_disk_full: bool) {
+    pub(super) fn update(&mut self, room: Room, is_disk_full: bool) {
         if is_disk_full && !self.is_disk_full {
-            let bytes_left = admit_through.saturating_sub(self.consumed);
+            let bytes_left = room.admit_through.saturating_sub(self.consumed);
             tracing::warn!(
                 target: "storage",
                 bytes_left,
@@ -125,7 +132,7 @@ impl LogSpace {
                  up"
             );
         }
-        self.admit_through = admit_through;
+        self.room = room;
         self.is_disk_full = is_disk_full;
         if !is_disk_full && std::mem::take(&mut self.is_exhausted) {
             tracing::warn!(target: "storage", "disk space is available again: this server accepts writes");
@@ -147,6 +154,6 @@ impl LogSpace {
     /// snapshot installation, and both sides must agree.
     pub(crate) const fn restart(&mut self) {
         self.consumed = 0;
-        self.admit_through = 0;
+        self.room = Room { admit_through: 0, spare: u64::MAX, snapshot_room: 0, ..self.room };
     }
 }

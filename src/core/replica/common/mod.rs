@@ -19,9 +19,9 @@ mod snapshots;
 mod state;
 mod timestamps;
 
-pub(super) use log_space::SESSION_RESERVE_BYTES;
 pub use log_space::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
 pub(super) use meter::SyncKind;
+#[cfg(test)]
 pub(super) use open_batch::BATCH_COST_MAX;
 pub(super) use request::{ClientRequest, SavedWrite, request_of};
 pub(super) use state::{Common, SubmitOptions};

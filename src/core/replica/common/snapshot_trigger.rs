@@ -9,10 +9,9 @@
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
 //!
-//! It is lower still if the volume has little room ([`log_bytes_within`]), because only snapshots let a purge free the log.
+//! It is lower still if the volume has little room ([`Room::interval`](crate::storage::engine::Room::interval)), because only snapshots let a purge free the log.
 
 use crate::random::Random;
-use crate::storage::engine::Room;
 use crate::storage::snapshot::Growth;
 use crate::tree::View;
 
@@ -31,11 +30,6 @@ const SMALL_ZNODE_LEN: u64 = 512;
 const LOG_PER_SNAPSHOT: u64 = 8;
 /// The limit for log growth during a snapshot, as a multiple of the memory that old states of znodes may take.
 const GROWTH_PER_BYTE: u64 = 2;
-/// However little room the volume has, the limit on log bytes is at least this, and at least the snapshot's size.
-/// Otherwise a nearly full disk would cause snapshots without rest.
-const TIGHT_LOG_BYTES_MIN: u64 = 1 << 20;
-/// About the length of the shortest segment. The log cannot use a smaller rest of the volume.
-const UNUSABLE_BYTES: u64 = 8 << 20;
 /// About what a znode takes in a snapshot, besides its path and its data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 80;
 /// A snapshot has at least a header, one block of records and a footer.
@@ -59,35 +53,6 @@ pub(super) fn weight(view: &View) -> u64 {
 /// About how long a snapshot of this tree is. The last snapshot would mislead after the tree has grown or shrunk.
 pub(super) fn estimated_len(view: &View) -> u64 {
     SNAPSHOT_BYTES_MIN + view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64
-}
-
-/// How many bytes of log the volume has room for between two snapshots of `snapshot_len` bytes.
-///
-/// It is a share of what is free *now*. So snapshots come closer together as the volume fills, also if other servers or
-/// programs fill it. With three retained snapshots, the share is a half, and the log settles at three fifths of its room.
-///
-/// No purge frees space while snapshots are missing, so the share is then smaller. Otherwise the first intervals would
-/// leave too little for the last one, most of all on a volume that several members share.
-pub(super) fn log_bytes_within(room: &Room, snapshot_len: u64) -> u64 {
-    if room.snapshots_retained == 0 || room.snapshot_bytes() < snapshot_len {
-        // An earlier snapshot would free nothing.
-        return u64::MAX;
-    }
-    if room.awaits_snapshots {
-        return 0;
-    }
-    let spare = room.bytes.saturating_sub(room.snapshots_to_come() * snapshot_len + UNUSABLE_BYTES);
-    let parts = (room.snapshots_retained - 1).max(2) + room.snapshots_missing;
-    (spare / parts).max(snapshot_len).max(TIGHT_LOG_BYTES_MIN)
-}
-
-/// Whether a snapshot of `snapshot_len` bytes fits now, but may no longer fit once the log has taken `pending` bytes.
-///
-/// The log allocates up to three segments beyond its records. They grow with the free space, and so with the snapshot.
-pub(super) fn crowds_out_snapshot(room: &Room, snapshot_len: u64, pending: u64) -> bool {
-    let beside_log = room.snapshots_to_come().min(1) * (snapshot_len + snapshot_len / 4);
-    let can_purge = room.snapshots_retained > 0 && room.snapshot_bytes() >= snapshot_len;
-    can_purge && room.bytes < pending + beside_log + 3 * UNUSABLE_BYTES
 }
 
 /// The number of transactions that are worth a snapshot of a tree with this [`weight`].
@@ -142,19 +107,17 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    /// Whether a snapshot is due for a tree of this [`weight`]. `room_bytes` is the result of [`log_bytes_within`].
+    /// Whether a snapshot is due for a tree of this [`weight`]. `room_bytes` is the interval that the volume allows.
     pub(super) fn is_due(&self, weight: u64, room_bytes: u64) -> bool {
         let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(txns_for(weight)));
         let bytes_max = match self.bytes_max {
             0 => u64::MAX,
             configured => configured.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
         };
-        self.is_fired || self.txns > self.threshold(txns_max) || self.bytes > self.threshold(bytes_max.min(room_bytes))
-    }
-
-    /// Whether the log since the last snapshot, with `pending` more bytes, may be a segment longer than `snapshot_len`.
-    pub(super) const fn outweighs(&self, snapshot_len: u64, pending: u64) -> bool {
-        self.is_fired || self.bytes + pending > snapshot_len + UNUSABLE_BYTES
+        self.is_fired
+            || room_bytes == 0
+            || self.txns > self.threshold(txns_max)
+            || self.bytes > self.threshold(bytes_max.min(room_bytes))
     }
 
     /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
@@ -239,83 +202,5 @@ mod tests {
         assert!((128..=257).contains(&grows_to(0).expect("MiB")), "a small tree");
         assert!((1024..=2049).contains(&grows_to(256 << 20).expect("MiB")), "eight times the snapshot");
         assert!((2048..=4097).contains(&grows_to(100 << 30).expect("MiB")), "never more than the configured limit");
-    }
-
-    const MIB: u64 = 1 << 20;
-    const ROOM: Room =
-        Room { bytes: 0, elsewhere: None, snapshots_missing: 0, snapshots_retained: 3, awaits_snapshots: false };
-
-    #[test]
-    fn the_room_causes_only_snapshots_that_can_free_space() {
-        let room = Room { bytes: 108 * MIB, ..ROOM };
-        assert_eq!(log_bytes_within(&room, 10 * MIB), 45 * MIB);
-        assert_eq!(log_bytes_within(&Room { snapshots_missing: 3, ..room }, 10 * MIB), 12 * MIB, "no purge comes soon");
-        assert_eq!(log_bytes_within(&room, 60 * MIB), 60 * MIB, "never without rest");
-        assert_eq!(log_bytes_within(&room, 109 * MIB), u64::MAX, "the snapshot does not fit");
-        assert_eq!(log_bytes_within(&Room { snapshots_retained: 0, ..room }, MIB), u64::MAX, "nothing is purged");
-        assert_eq!(log_bytes_within(&Room { awaits_snapshots: true, ..room }, MIB), 0);
-        let apart = Room { elsewhere: Some(1000 * MIB), ..room };
-        assert_eq!(log_bytes_within(&apart, 10 * MIB), 50 * MIB, "snapshots have their own volume");
-    }
-
-    #[test]
-    fn the_log_crowds_out_only_a_snapshot_that_fits() {
-        let room = Room { bytes: 100 * MIB, ..ROOM };
-        assert!(!crowds_out_snapshot(&room, 20 * MIB, 51 * MIB));
-        assert!(crowds_out_snapshot(&room, 20 * MIB, 52 * MIB));
-        assert!(!crowds_out_snapshot(&room, 101 * MIB, 52 * MIB), "the log is the only way");
-        assert!(!crowds_out_snapshot(&Room { snapshots_retained: 0, ..room }, 20 * MIB, 52 * MIB), "purging is off");
-        assert!(!crowds_out_snapshot(&Room { elsewhere: Some(20 * MIB), ..room }, 20 * MIB, 52 * MIB));
-    }
-
-    /// The files of a server, in a model of its volume. The log grows by one MiB in each turn.
-    struct Files {
-        trigger: SnapshotTrigger,
-        /// The length of the log ever written, and its length at each retained snapshot.
-        end: u64,
-        snapshots: Vec<u64>,
-    }
-
-    impl Files {
-        /// The log has whole segments, and one more that is prepared.
-        fn len(&self, retained: u64, snapshot_len: u64) -> u64 {
-            let kept = self.snapshots.len() as u64;
-            let start = if kept < retained { 0 } else { self.snapshots[0] };
-            (self.end / UNUSABLE_BYTES + 2 - start / UNUSABLE_BYTES) * UNUSABLE_BYTES + kept * snapshot_len
-        }
-    }
-
-    /// Each server only knows the free space, and none knows of the others. The volume has the least size that "Sizing"
-    /// allows. At any moment, all servers may write a snapshot while one of them allocates a segment.
-    #[test]
-    fn servers_that_share_a_volume_never_fill_it() {
-        let cases = [(1, 3, 400 * MIB), (3, 3, 100 * MIB), (3, 3, 5 * MIB), (3, 3, MIB / 8), (5, 3, MIB), (3, 20, MIB)];
-        for ((servers, retained, snapshot_len), seed) in cases.into_iter().flat_map(|it| (0..100).map(move |n| (it, n)))
-        {
-            let snapshots = if servers == 1 { 8 } else { 12 };
-            let volume =
-                servers * (snapshots * snapshot_len + 64 * MIB + (retained - 3) * (2 * snapshot_len + 8 * MIB));
-            let trigger = |server| SnapshotTrigger::new(None, 0, 1000 * seed + 2 * server);
-            let mut all: Vec<_> =
-                (0..servers).map(|server| Files { trigger: trigger(server), end: 0, snapshots: Vec::new() }).collect();
-            for turn in 0..3 * volume / MIB {
-                let free = volume.saturating_sub(all.iter().map(|files| files.len(retained, snapshot_len)).sum());
-                let needed = servers * snapshot_len + UNUSABLE_BYTES;
-                assert!(
-                    free >= needed,
-                    "{servers} servers, {retained} x {snapshot_len} bytes, seed {seed}, turn {turn}"
-                );
-                let files = &mut all[(turn % servers) as usize];
-                let snapshots_missing = retained - files.snapshots.len() as u64;
-                let room = Room { bytes: free, snapshots_missing, snapshots_retained: retained, ..ROOM };
-                files.end += MIB;
-                files.trigger.logged(0, MIB);
-                if files.trigger.is_due(0, log_bytes_within(&room, snapshot_len)) {
-                    files.trigger.reset();
-                    files.snapshots.push(files.end);
-                    files.snapshots.drain(..files.snapshots.len().saturating_sub(retained as usize));
-                }
-            }
-        }
     }
 }

@@ -3,12 +3,9 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::{
-    SnapshotTrigger, crowds_out_snapshot, estimated_len, growth_max, log_bytes_within, weight,
-};
+use super::snapshot_trigger::{SnapshotTrigger, growth_max, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
-use crate::storage::engine::Room;
 use crate::storage::image::ImageSource;
 use crate::tree::{Version, View};
 
@@ -18,9 +15,9 @@ pub(super) type SessionList = Vec<(SessionId, i32)>;
 /// Decides when to write a snapshot, and tracks it until it is written.
 pub(crate) struct Snapshots {
     trigger: SnapshotTrigger,
-    /// Whether a snapshot is in progress. The flag is set as soon as the replica decides to take a snapshot after some
+    /// The zxid of the snapshot in progress. It is set as soon as the replica decides to take a snapshot after some
     /// batch. It is cleared when the storage has written the snapshot, or when the snapshot is canceled.
-    is_running: bool,
+    running: Option<Zxid>,
     /// A snapshot that is delayed until the log is durable up to the snapshot's zxid.
     waiting: Option<(Version, SessionList)>,
     /// The zxid of the last snapshot that was loaded or written.
@@ -28,10 +25,8 @@ pub(crate) struct Snapshots {
     /// The memory that the tree took at the last measurement, and the memory that was free.
     tree_bytes: u64,
     free_bytes: u64,
-    /// `None` until the log has reported it.
-    room: Option<Room>,
-    /// Whether the leader's snapshot did not fit, and none was saved since. Its tree may be much larger than this one.
-    has_failed_install: bool,
+    /// The interval that the volume allows, in bytes of log. `u64::MAX` until the log has reported on the newest files.
+    interval: u64,
     /// Whether the newest snapshot came from an Apache leader. It is of no use to an archive, so the member replaces it.
     is_fuzzy: bool,
 }
@@ -41,13 +36,12 @@ impl Snapshots {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
         Self {
             trigger,
-            is_running: false,
+            running: None,
             waiting: None,
             newest: Zxid::ZERO,
             tree_bytes: 1,
             free_bytes: u64::MAX,
-            room: None,
-            has_failed_install: false,
+            interval: u64::MAX,
             is_fuzzy: false,
         }
     }
@@ -57,7 +51,7 @@ impl Snapshots {
     }
 
     pub(super) fn is_due_for(&self, view: &View) -> bool {
-        !self.is_running && self.trigger.is_due(weight(view), self.room_bytes(view))
+        !self.is_running() && self.trigger.is_due(weight(view), self.interval)
     }
 
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
@@ -65,7 +59,7 @@ impl Snapshots {
     pub(super) fn claim_if_due(&mut self, view: &View) -> bool {
         let is_due = self.is_due_for(view);
         if is_due {
-            self.is_running = true;
+            self.running = Some(view.zxid());
             self.trigger.reset();
         }
         is_due
@@ -80,25 +74,12 @@ impl Snapshots {
     pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<ImageSource> {
         let (version, sessions) = self.waiting.take_if(|(version, _)| version.zxid() <= durable)?;
         let mut growth_max = growth_max(weight(&version), self.tree_bytes, self.free_bytes);
-        growth_max.bytes = growth_max.bytes.min(self.room_bytes(&version));
+        growth_max.bytes = growth_max.bytes.min(self.interval.max(1));
         Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
     }
 
-    /// How many bytes of log the volume has room for before the next snapshot.
-    pub(crate) fn room_bytes(&self, view: &View) -> u64 {
-        self.room.as_ref().map_or(u64::MAX, |room| log_bytes_within(room, estimated_len(view)))
-    }
-
-    /// Whether a learner that synchronizes should take the leader's snapshot now, instead of logging `pending` more bytes.
-    /// Later, the volume may have no room for it, and nothing else would free the log.
-    pub(crate) fn is_last_chance(&self, view: &View, pending: u64) -> bool {
-        let len = estimated_len(view);
-        let is_crowded = self.room.as_ref().is_some_and(|room| crowds_out_snapshot(room, len, pending));
-        is_crowded && self.trigger.outweighs(len, pending) && !self.has_failed_install
-    }
-
-    pub(super) const fn note_room(&mut self, room: Room) {
-        self.room = Some(room);
+    pub(super) const fn note_interval(&mut self, bytes: u64) {
+        self.interval = bytes;
     }
 
     pub(crate) const fn note_memory(&mut self, tree_bytes: u64, free_bytes: u64) {
@@ -106,12 +87,12 @@ impl Snapshots {
     }
 
     pub(super) const fn finish(&mut self) {
-        self.is_running = false;
+        (self.running, self.interval) = (None, u64::MAX);
     }
 
     /// Makes a snapshot due, unless one is running.
     pub(crate) fn request(&mut self) {
-        if !self.is_running {
+        if !self.is_running() {
             self.trigger.fire();
         }
     }
@@ -133,7 +114,11 @@ impl Snapshots {
     }
 
     pub(crate) const fn is_running(&self) -> bool {
-        self.is_running
+        self.running.is_some()
+    }
+
+    pub(crate) const fn running(&self) -> Option<Zxid> {
+        self.running
     }
 
     pub(crate) const fn newest(&self) -> Zxid {
@@ -142,32 +127,26 @@ impl Snapshots {
 
     /// Records that the leader's snapshot has replaced all others.
     pub(crate) fn note_installed(&mut self, zxid: Zxid) {
-        (self.newest, self.has_failed_install) = (zxid, false);
+        (self.newest, self.interval) = (zxid, u64::MAX);
         self.trigger.reset();
-        // That measurement was for the old files. The log reports a new one.
-        self.room = None;
-    }
-
-    pub(crate) const fn note_failed_install(&mut self) {
-        self.has_failed_install = true;
     }
 
     /// Records the zxid of the last snapshot, and its size in bytes.
     pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
-        (self.newest, self.has_failed_install) = (zxid, false);
+        self.newest = zxid;
         self.is_fuzzy = false;
         self.trigger.written(len);
     }
 
     /// Cancels a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
-    /// Also clears `is_running`, which the request has set and which would otherwise block all later snapshots.
+    /// Also clears `running`, which the request has set and which would otherwise block all later snapshots.
     ///
     /// An unstarted snapshot waits first for its batch to commit, and then for the log to become durable. This struct
     /// sees only the second stage, in `waiting`. So the caller must set `is_uncommitted` if a snapshot is still in the
     /// first stage.
     pub(super) fn abandon_unstarted(&mut self, is_uncommitted: bool) {
         if self.waiting.take().is_some() || is_uncommitted {
-            self.is_running = false;
+            self.running = None;
             self.trigger.fire();
         }
     }
@@ -175,7 +154,7 @@ impl Snapshots {
     /// Forgets the running snapshot. This is needed after a log truncation or the installation of the leader's
     /// snapshot, because the storage then cancels the running snapshot without reporting it. It is due again.
     pub(crate) fn cancel(&mut self) {
-        self.abandon_unstarted(self.is_running);
+        self.abandon_unstarted(self.is_running());
     }
 }
 

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use super::commit_queue::CommitQueue;
 use super::cut_off::CutOff;
-use super::log_space::{LogSpace, SESSION_RESERVE_BYTES, USUAL_RECORD_LEN};
+use super::log_space::LogSpace;
 use super::meter::Meter;
-use super::open_batch::{BATCH_COST_MAX, OpenBatch};
+use super::open_batch::OpenBatch;
 use super::schedule::Schedule;
 use super::snapshot_trigger::estimated_len;
 use super::snapshots::Snapshots;
@@ -20,7 +20,7 @@ use crate::pipeline::{Pipeline, Sink};
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::event::{Action, Now, Options};
 use crate::replica::message::{CloseReason, ConnectionId, ServingState, ToShard};
-use crate::storage::engine::{Command, Room};
+use crate::storage::engine::{Command, Room, RoomState};
 use crate::storage::image::ImageSource;
 use crate::storage::log::Batch;
 use crate::storage::snapshot::SnapshotDone;
@@ -254,21 +254,41 @@ impl Common {
 impl Common {
     /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
     pub(crate) fn has_space_for(&self, record_len: usize, reserve: u64) -> bool {
-        let record_len = self.space.part_to_guarantee(record_len, USUAL_RECORD_LEN);
+        let record_len = self.space.part_to_guarantee(record_len, self.space.room().record_len);
         self.space.fits(self.open.cost_with(record_len) + reserve)
     }
 
     /// Like [`Self::has_space_for`], for a batch from the leader.
     pub(crate) fn has_space_for_batch(&self, batch: &Batch) -> bool {
-        self.space.fits(self.space.part_to_guarantee(batch.cost(), BATCH_COST_MAX + USUAL_RECORD_LEN as u64))
+        let Room { reserve, record_len, .. } = *self.space.room();
+        self.space.fits(self.space.part_to_guarantee(batch.cost(), reserve + record_len as u64))
     }
 
-    /// Spaces the snapshots by the room on the volume. A long record may take half of what the next snapshot leaves.
-    pub(crate) fn note_room(&mut self, room: Room) {
-        self.snapshots.note_room(room);
-        let snapshot = room.snapshots_to_come().min(1) * estimated_len(self.pipeline.view());
-        self.space.set_record_room(room.bytes.saturating_sub(snapshot) / 2);
+    /// The log space that only the records of sessions may use.
+    pub(crate) const fn session_reserve(&self) -> u64 {
+        self.space.room().reserve
+    }
+
+    /// Takes the log's report. If the log awaits a snapshot, and the role has none to offer, the disk is full.
+    pub(crate) fn note_room(&mut self, room: Room, can_snapshot: bool) {
+        self.space
+            .update(room, room.state == RoomState::Full || room.state == RoomState::AwaitsSnapshot && !can_snapshot);
+        self.snapshots.note_interval(room.interval);
         self.pipeline.set_disk_room(self.space.record_len_max());
+        self.estimate_snapshot();
+    }
+
+    pub(crate) fn estimated_snapshot_len(&self) -> u64 {
+        estimated_len(self.pipeline.view())
+    }
+
+    /// Tells the log how long a snapshot of the tree would be, if it assumes a clearly different length.
+    pub(crate) fn estimate_snapshot(&mut self) {
+        let len = self.estimated_snapshot_len();
+        // A dropped tree says nothing about the next one.
+        if self.pipeline.view().zxid() != Zxid::ZERO && self.space.correct_estimate(len) {
+            self.emit(Action::Log(Command::Estimate(len)));
+        }
     }
 
     /// Makes the pipeline refuse long records that exceed `bytes`, or for which this server's volume has no room.
@@ -281,7 +301,7 @@ impl Common {
     /// not enough, because the log can still fill that space. The space counts as used up when even a small write would
     /// not fit. It also counts as used up when records are already waiting for space (`has_backlog`).
     pub(crate) fn refuse_writes_if_full(&mut self, has_backlog: bool) {
-        if self.space.is_disk_full() && (has_backlog || !self.has_space_for(SMALL_RECORD_LEN, SESSION_RESERVE_BYTES)) {
+        if self.space.is_disk_full() && (has_backlog || !self.has_space_for(SMALL_RECORD_LEN, self.session_reserve())) {
             self.space.mark_exhausted();
         }
     }
@@ -339,6 +359,7 @@ impl Common {
         self.count(Counter::TtlDeleted, deleted);
         let refused = self.pipeline.take_refused();
         self.count(Counter::RequestsRefused, refused);
+        self.estimate_snapshot();
         if let Some(log) = log {
             self.append(log, batch.records());
         }

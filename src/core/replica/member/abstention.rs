@@ -4,6 +4,8 @@
 //! elect a leader that it then cannot follow.
 
 use super::options::MemberOptions;
+use crate::replica::common::Common;
+use crate::storage::engine::Room;
 use crate::time::Instant;
 
 /// The length of a member's first abstention (sitting out elections), in ticks. It gives the other members enough time
@@ -22,11 +24,19 @@ const ABSTENTION_ELECTIONS: u32 = 5;
 /// Why a member abstains.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Reason {
-    /// Its log has no space. This abstention ends early when there is space again.
-    FullLog,
-    /// Anything else, such as a failed save, disputed data or a shutdown. This abstention runs to its end, because a log can
-    /// report too much space after a failed snapshot installation (seed 875896 of the simulator).
+    /// Its volume lacks space for the log, or for a snapshot of this length. This abstention ends early when there is space.
+    NoRoom { snapshot_len: u64 },
+    /// Anything else, such as a failed save, disputed data or a shutdown. This abstention runs to its end.
     Unfit,
+}
+
+impl Reason {
+    pub(super) const FULL_LOG: Self = Self::NoRoom { snapshot_len: 0 };
+
+    /// For a snapshot of the present tree. The margin keeps an error of the estimate from ending the wait at once.
+    pub(super) fn no_room_for_snapshot(common: &Common) -> Self {
+        Self::NoRoom { snapshot_len: common.estimated_snapshot_len() / 4 * 5 + common.session_reserve() }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -50,7 +60,11 @@ impl Abstention {
     }
 
     /// Ends the abstention if its time is over, or its reason is gone.
-    pub(super) fn end_if_due(&mut self, now: Instant, is_log_full: bool) {
-        self.current.take_if(|(reason, until)| now >= *until || *reason == Reason::FullLog && !is_log_full);
+    pub(super) fn end_if_due(&mut self, now: Instant, is_log_full: bool, room: &Room) {
+        self.current.take_if(|&mut (reason, until)| match reason {
+            _ if now >= until => true,
+            Reason::NoRoom { snapshot_len } => !is_log_full && room.takes_snapshot(snapshot_len),
+            Reason::Unfit => false,
+        });
     }
 }

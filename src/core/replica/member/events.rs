@@ -1,5 +1,6 @@
 //! Dispatches events from the storage and from other servers to the current role.
 
+use super::abstention::Reason;
 use super::context::{Context, Step, StepDown};
 use super::disk::RequestedBy;
 use super::role::Role;
@@ -9,7 +10,7 @@ use crate::ids::{ServerId, Zxid};
 use crate::quorum::Membership;
 use crate::replica::event::{Action, Event, Reloaded};
 use crate::replica::message::ServingState;
-use crate::storage::engine::{Command, Report};
+use crate::storage::engine::{Report, Room};
 use crate::wire::election::{Notification, Suspicion};
 
 pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Step {
@@ -48,7 +49,7 @@ pub(super) fn handle(role: &mut Role, cx: &mut Context<'_>, event: Event) -> Ste
 fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step {
     match *report {
         Report::Durable { through, .. } => handle_durable(role, cx, through),
-        Report::Space { admit_through, full } => handle_space(role, cx, admit_through, full),
+        Report::Room(room) => return handle_room(role, cx, room),
         Report::Measured { after, bytes } => {
             if let Role::Leading(leading) = role {
                 leading.handle_log_measured(cx, after, bytes);
@@ -63,13 +64,9 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::Installed { zxid } => handle_installed(role, cx, zxid),
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
-        Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded | Report::Room(_) => {}
+        Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded => {}
         // These reports need no action from a member (see this function's doc comment).
-        Report::Purged { .. }
-        | Report::PurgingToNewest { .. }
-        | Report::Scrub(_)
-        | Report::Failed(_)
-        | Report::Closed => {}
+        Report::Purged { .. } | Report::GivingUp { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
     }
     Ok(())
 }
@@ -84,8 +81,12 @@ fn handle_durable(role: &mut Role, cx: &mut Context<'_>, through: Zxid) {
     cx.common.start_snapshot_if_logged();
 }
 
-fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_disk_full: bool) {
-    cx.common.space_mut().update(admit_through, is_disk_full);
+fn handle_room(role: &mut Role, cx: &mut Context<'_>, room: Room) -> Step {
+    let can_snapshot = match role {
+        Role::Following(following) => following.can_snapshot(cx.common),
+        _ => role.serving_state() == ServingState::Leading,
+    };
+    cx.common.note_room(room, can_snapshot);
     let has_backlog = match role {
         Role::Settling | Role::Looking(_) => false,
         Role::Following(following) => following.append_backlog(cx.common),
@@ -99,15 +100,7 @@ fn handle_space(role: &mut Role, cx: &mut Context<'_>, admit_through: u64, is_di
     };
     cx.common.refuse_writes_if_full(has_backlog);
     cx.full_disk.note_log(cx.now(), cx.common.space().is_exhausted());
-    if cx.full_disk.is_full() && role.serving_state() == ServingState::Looking {
-        make_room_to_rejoin(cx);
-    }
-}
-
-/// A member that does not serve takes no snapshot, so no purge would ever free a volume that its own files have filled.
-/// Its older snapshots are only for the case that the newest is damaged, and the other members can help then too.
-fn make_room_to_rejoin(cx: &mut Context<'_>) {
-    cx.common.emit(Action::Log(Command::PurgeToNewest));
+    if let Role::Following(following) = role { following.leave_if_outgrown(cx) } else { Ok(()) }
 }
 
 fn handle_configured(role: &mut Role, cx: &mut Context<'_>) -> Step {
@@ -191,12 +184,10 @@ fn handle_install_failed(role: &mut Role, cx: &mut Context<'_>, zxid: Zxid) {
     if cx.disk.complete_install(zxid) == RequestedBy::LatestRole && role.has_leader() {
         // Sit out the next election, because this server lacks the disk space to synchronize with any leader. Otherwise
         // a leader could win with this server's vote, and then time out while waiting for this server to synchronize.
-        // The same would happen to every new leader (seed 757670 of the simulator).
-        cx.abstain();
+        // The same would happen to every new leader.
+        cx.abstention.begin(Reason::no_room_for_snapshot(cx.common), cx.now(), cx.options);
         transitions::step_down(role, cx, StepDown::because("no disk space for the leader's snapshot"));
     }
-    cx.common.snapshots_mut().note_failed_install();
-    make_room_to_rejoin(cx);
     rebuild::drop_tree(cx);
 }
 

@@ -39,6 +39,7 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     let sessions = cx.common.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign).fuzzy(is_fuzzy));
     let log_id = cx.options.random(cx.common.now());
+    cx.common.estimate_snapshot();
     cx.disk.install(cx.common, zxid, source, log_id);
 }
 

@@ -374,7 +374,7 @@ impl World {
                 let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
                 self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
             }
-            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::PurgeToNewest => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::Estimate(_) => {}
             Command::Measure(after) => self.events.push_back((id, Event::Log(Report::Measured { after, bytes: None }))),
             Command::Install { source, .. } => {
                 let done = Event::Log(Report::Installed { zxid: source.info().zxid });

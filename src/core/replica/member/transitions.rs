@@ -24,7 +24,8 @@ pub(super) fn start_election_if_settled(role: &mut Role, cx: &mut Context<'_>) -
         tracing::info!(target: "ensemble", "catching up has failed, reloading the old data from disk");
         cx.disk.truncate(cx.common, Zxid::MAX);
     }
-    cx.abstention.end_if_due(cx.now(), cx.full_disk.is_full());
+    // During a reload, the log's report is outdated.
+    cx.abstention.end_if_due(cx.now(), cx.full_disk.is_full() || !cx.disk.is_idle(), cx.common.space().room());
     let is_settled = cx.disk.is_idle() && !cx.disk.has_lost_files() && cx.common.log_durable() >= cx.common.log_end();
     if !is_settled || cx.abstention.until().is_some() {
         return false;
@@ -122,7 +123,7 @@ pub(super) fn step_down(role: &mut Role, cx: &mut Context<'_>, decision: StepDow
     let would_vote =
         cx.configurations.active().is_participant(cx.options.my_id()) && cx.carryover.designated().is_none();
     if would_vote && cx.full_disk.is_full() && cx.abstention.until().is_none() {
-        cx.abstention.begin(Reason::FullLog, cx.now(), cx.options);
+        cx.abstention.begin(Reason::FULL_LOG, cx.now(), cx.options);
     }
     if cx.abstention.until().is_some() {
         cx.close_kept("this member sits out the election");

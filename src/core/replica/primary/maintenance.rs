@@ -3,7 +3,7 @@
 use super::session_close::expire_sessions;
 use super::{Primary, has_space_for_session, transact_unanswered};
 use crate::ids::Zxid;
-use crate::replica::common::{Common, SESSION_RESERVE_BYTES};
+use crate::replica::common::Common;
 use crate::replica::event::Now;
 use crate::zab::KeyPlan;
 
@@ -31,7 +31,7 @@ fn remove_containers<P: Primary>(primary: &mut P, common: &mut Common) -> Result
         let len = common.pipeline().delete_container_len_bound(&path);
         if !primary.prepare_to_append(common)?
             || common.space().is_quorum_full()
-            || !common.has_space_for(len, SESSION_RESERVE_BYTES)
+            || !common.has_space_for(len, common.session_reserve())
         {
             return Ok(());
         }

@@ -7,7 +7,7 @@ use crate::ids::SessionId;
 use crate::metrics::Counter;
 use crate::pipeline::{Reopened, Request, Upgrade};
 use crate::replica::batch::ReplyKind;
-use crate::replica::common::{ClientRequest, Common, SESSION_RESERVE_BYTES, clients, request_of};
+use crate::replica::common::{ClientRequest, Common, clients, request_of};
 use crate::replica::message::{CloseReason, Connect, Write};
 use crate::storage::log::format::RECORD_HEADER_LEN;
 use crate::wire::error_code::ErrorCode;
@@ -30,7 +30,7 @@ pub(crate) fn can_handle_now(common: &Common, bodies: &[u8], request: &ClientReq
 pub(crate) fn can_handle_forwarded(common: &Common, request: &Request<'_>) -> bool {
     has_space_for_write(common, request)
         || common.space().is_quorum_full()
-            && common.has_space_for(common.pipeline().create_len_bound(), SESSION_RESERVE_BYTES / 2)
+            && common.has_space_for(common.pipeline().create_len_bound(), common.session_reserve() / 2)
 }
 
 /// Whether a request that can be handled now must be refused. Only a full disk lets it come that far without space.
@@ -49,7 +49,7 @@ fn has_space_for_write(common: &Common, request: &Request<'_>) -> bool {
     if common.space().is_quorum_full() && !is_of_session {
         return false;
     }
-    let reserve = if is_of_session { 0 } else { SESSION_RESERVE_BYTES };
+    let reserve = if is_of_session { 0 } else { common.session_reserve() };
     let upgrade = pipeline.create_len_bound() + RECORD_HEADER_LEN;
     // Fast path: if the longest possible record fits, there is no need to compute this one's length.
     if common.has_space_for(pipeline.record_len_max() + upgrade, reserve) {

@@ -10,7 +10,7 @@ use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::Event;
 use crate::replica::message::ConnectionId;
 use crate::replica::primary::{self, CloseQueue, Primary};
-use crate::storage::engine::Report;
+use crate::storage::engine::{Report, Room};
 use crate::time::Instant;
 use crate::wire::session_key::KeyUse;
 use crate::zab::KeyPlan;
@@ -32,7 +32,7 @@ impl Standalone {
     pub(crate) fn handle(&mut self, common: &mut Common, event: Event) {
         match event {
             Event::Log(Report::Durable { through, .. }) => self.handle_durable(common, through),
-            Event::Log(Report::Space { admit_through, full }) => self.handle_space(common, admit_through, full),
+            Event::Log(Report::Room(room)) => self.handle_room(common, room),
             _ => {}
         }
     }
@@ -46,8 +46,8 @@ impl Standalone {
         common.publish_ready(None);
     }
 
-    fn handle_space(&mut self, common: &mut Common, admit_through: u64, is_disk_full: bool) {
-        common.space_mut().update(admit_through, is_disk_full);
+    fn handle_room(&mut self, common: &mut Common, room: Room) {
+        common.note_room(room, true);
         self.close_queue.retry();
         while let Some((bodies, request)) =
             self.stalled.pop_front_if(|(bodies, request)| primary::can_handle_now(common, bodies, request))

@@ -8,7 +8,7 @@ use crate::metrics::Latency;
 use crate::pipeline::{self, Pipeline};
 use crate::replica::MemoryReport;
 use crate::replica::batch::ReplyKind;
-use crate::replica::common::SESSION_RESERVE_BYTES;
+use crate::replica::common::LOG_SPACE_EXTRA_BYTES as SESSION_RESERVE_BYTES;
 use crate::replica::message::{CloseReason, Connect, ConnectionId, QueryKind, ShardBatch, ShardItem, ToShard, Write};
 use crate::replica::{Action, Event, Now, Options, Replica};
 use crate::session::{Sessions, first_id};

@@ -187,7 +187,9 @@ impl LogCore {
         if self.do_purge(disk)? || self.zeroing.pays_off() && !self.waits_for_snapshot() && self.do_zero(disk)? {
             return Ok(false);
         }
-        let again = self.do_snapshot(disk)? || self.background.is_free() && self.do_scrub(disk)?;
+        // A snapshot may need the space that the older ones free after the read.
+        let again =
+            !self.is_reading_back() && self.do_snapshot(disk)? || self.background.is_free() && self.do_scrub(disk)?;
         // Return `true` if background work is paused and no frame is being written. The caller then calls `step` again
         // instead of waiting for I/O. Paused work resumes only in `step`, and without a frame write, no I/O completion
         // would trigger that call.

@@ -28,6 +28,7 @@ impl LogCore {
         &mut self,
         disk: &mut dyn Disk,
         zxid: Zxid,
+        len: u64,
         log_id: u64,
         is_foreign: bool,
     ) -> Result<(), StorageError> {
@@ -44,6 +45,7 @@ impl LogCore {
                 self.reopen(disk, &log)?;
                 self.space.reset();
                 self.scrub.check_soon(zxid);
+                self.gauge.note_snapshot();
                 if !had_kept && !self.kept.files.is_empty() {
                     self.reports.push_back(Report::Kept { files: self.kept.files.clone() });
                 }
@@ -51,6 +53,7 @@ impl LogCore {
                 Ok(())
             }
             Rewritten::NoSpace(error) => {
+                self.note_failed_snapshot(disk, len)?;
                 remove_if_present(disk, &installed_name(zxid))?;
                 self.reopen_unchanged(disk)?;
                 self.reports.push_back(Report::InstallFailed { zxid, error: error.into() });

@@ -53,6 +53,8 @@ pub struct ShortSegments {
     /// Every segment is sized to fit records with a payload of this many bytes. A longer record is still accepted, and
     /// gets a segment that is long enough for it.
     pub record_len: usize,
+    /// The bytes that every segment has besides.
+    pub reserve: u64,
 }
 
 /// The length of a new segment is at most the free space divided by this number, because a purge frees only whole
@@ -93,9 +95,9 @@ impl Options {
     #[must_use]
     pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
         let record_len = record_len.min(self.record_len_max);
-        self.short_segments = Some(ShortSegments { segment_len_min: 0, record_len });
+        self.short_segments = Some(ShortSegments { segment_len_min: 0, record_len, reserve: besides });
         let segment_len_min = (self.segment_len_for_two_records() + besides).next_multiple_of(BLOCK_LEN as u64);
-        self.short_segments = Some(ShortSegments { segment_len_min, record_len });
+        self.short_segments = Some(ShortSegments { segment_len_min, record_len, reserve: besides });
         self.checked()
     }
 
@@ -104,7 +106,7 @@ impl Options {
     }
 
     /// The minimum length of a segment, in bytes.
-    pub(super) fn segment_len_min(&self) -> u64 {
+    pub fn segment_len_min(&self) -> u64 {
         self.short_segments.map_or(self.segment_len, |short| short.segment_len_min)
     }
 
@@ -123,8 +125,11 @@ impl Options {
 
     /// Length of a frame with the longest record that a segment is sized for.
     fn record_frame_len(&self) -> usize {
-        let record_len = self.short_segments.map_or(self.record_len_max, |short| short.record_len);
-        FrameLayout::of(record_len + RECORD_HEADER_LEN).len
+        FrameLayout::of(self.record_len() + RECORD_HEADER_LEN).len
+    }
+
+    pub(super) fn record_len(&self) -> usize {
+        self.short_segments.map_or(self.record_len_max, |short| short.record_len)
     }
 
     /// The maximum number of bytes that can be wasted at the end of a segment. Waste has two causes. The next record
@@ -149,33 +154,57 @@ pub struct Hold {
     pub snapshot: Option<Zxid>,
 }
 
-/// The room on the volume of the log. The numbers of bytes are rounded down, by at most a sixteenth.
+/// What the log core has decided about the room on its volume. All numbers are bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Room {
-    /// The bytes that are free, that are being purged, or that hold log which no snapshot needs.
-    pub bytes: u64,
-    /// The free bytes on the volume of the snapshots, if they have one of their own.
-    pub elsewhere: Option<u64>,
-    /// How many snapshots are missing until the server has as many as it retains. Until then, nothing is purged.
-    pub snapshots_missing: u64,
-    /// The number of snapshots that a purge keeps, or 0 if there is no purge.
-    pub snapshots_retained: u64,
-    /// Whether the log has no space for another segment, and newer snapshots would free an old one.
-    pub awaits_snapshots: bool,
+    /// The caller keeps a running total of the [`Batch::cost`] of the batches that it admits to the log. The total starts
+    /// when the log core is opened, and must not exceed this limit. The exception is a record that is longer than
+    /// `record_len`. It waits in the log's queue until it has a segment.
+    ///
+    /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
+    /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
+    /// caller may still append the batches that it has already admitted.
+    pub admit_through: u64,
+    /// Whether that limit will grow.
+    pub state: RoomState,
+    /// What the log can still take without a snapshot, while the retained snapshots stay.
+    pub spare: u64,
+    /// A snapshot is due before the log since the last one exceeds this. With 0, it is due at once.
+    pub interval: u64,
+    /// The longest snapshot that fits.
+    pub snapshot_room: u64,
+    /// The length that is assumed for the next snapshot ([`Command::Estimate`]). `None` if purging is off.
+    pub snapshot_len: Option<u64>,
+    /// While the state is not [`RoomState::Full`], the log soon grants a record of `record_len` and `reserve` besides.
+    pub record_len: usize,
+    /// See `record_len`.
+    pub reserve: u64,
+}
+
+/// Whether the log can grow.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum RoomState {
+    /// It can, at the latest after a purge.
+    #[default]
+    Ok,
+    /// It can after a snapshot, which fits. For a caller that cannot take one, the disk is full.
+    AwaitsSnapshot,
+    /// It cannot until somebody else frees space.
+    Full,
 }
 
 impl Room {
-    /// The bytes that the next snapshot may take.
-    #[must_use]
-    pub fn snapshot_bytes(&self) -> u64 {
-        self.elsewhere.unwrap_or(self.bytes)
-    }
-
-    /// How many more snapshots the volume of the log must take before the oldest one is purged.
-    #[must_use]
-    pub const fn snapshots_to_come(&self) -> u64 {
-        if self.elsewhere.is_some() { 0 } else { self.snapshots_missing + 1 }
-    }
+    /// The report of a server's log on a volume without limits, before it has granted anything.
+    pub const UNLIMITED: Self = Self {
+        admit_through: 0,
+        state: RoomState::Ok,
+        spare: u64::MAX,
+        interval: u64::MAX,
+        snapshot_room: u64::MAX,
+        snapshot_len: None,
+        record_len: 2 << 20,
+        reserve: 4 << 20,
+    };
 }
 
 /// A request to the log core.
@@ -220,10 +249,9 @@ pub enum Command {
     /// The caller has dropped its tree. Cancels a [`Command::Snapshot`] that still reads the tree, without a report.
     /// Also stops the scrub, whose repair needs the tree. [`Command::Truncate`] or [`Command::Install`] must follow.
     Unload,
-    /// Purge the older snapshots and their log, so that only the files remain that recovery needs. Does nothing if purging
-    /// is off, or while the log is rebuilt or restored.
-    PurgeToNewest,
-    /// Keep files for the archiver. This replaces the previous hold. A full disk ends it.
+    /// A snapshot of the caller's tree would have about this many bytes.
+    Estimate(u64),
+    /// Keep files for the archiver, while the volume has room. This replaces the previous hold.
     Hold(Hold),
     /// A periodic tick, roughly every 100 ms. The core checks for free space and for lost files. If the log is idle,
     /// the core also writes the marker, which records how far the log is durable.
@@ -243,22 +271,7 @@ pub enum Report {
         /// How long the disk took to write the frame whose last record is `through`.
         took: Took,
     },
-    /// Tells the caller how much log space it may use. The caller keeps a running total of the [`Batch::cost`] of the
-    /// batches that it admits to the log. The total starts when the log core is opened, and must not exceed
-    /// `admit_through`. The exception is a record that is longer than [`ShortSegments::record_len`]. It waits in the log's
-    /// queue until it has a segment.
-    ///
-    /// Normally the limit only grows. It can decrease after [`Report::Truncated`], [`Report::Installed`] and
-    /// [`Report::InstallFailed`], or if a write to preallocated blocks ran out of space. Even after a decrease, the
-    /// caller may still append the batches that it has already admitted.
-    Space {
-        /// The limit on the total `Batch::cost` of all admitted batches, in bytes.
-        admit_through: u64,
-        /// Whether the device lacks space for another segment, and no purge is about to make some. If so, the limit will
-        /// not grow until space is freed.
-        full: bool,
-    },
-    /// The room on the volume has changed. There is no such report if the disk does not tell its free space.
+    /// Tells the caller how much log space it may use, and when to take a snapshot.
     Room(Room),
     /// The answer to [`Command::Measure`].
     Measured {
@@ -278,7 +291,7 @@ pub enum Report {
     },
     /// The log is durably truncated, or there was nothing to truncate. All log space that was granted earlier is now
     /// void. So the caller must reset two values to zero: the total cost of its admitted batches, and its copy of
-    /// `admit_through`. It must not append until the next [`Report::Space`] grants new space.
+    /// `admit_through`. It must not append until the next [`Report::Room`] grants new space.
     Truncated {
         /// The last record that remains in the log.
         through: Zxid,
@@ -313,7 +326,7 @@ pub enum Report {
         zxid: Zxid,
     },
     /// There is no space to install the snapshot, so the server keeps its old state. The accounting of log space
-    /// continues without a reset, but the next [`Report::Space`] may grant less space than the previous one.
+    /// continues without a reset, but the next [`Report::Room`] may grant less space than the previous one.
     InstallFailed {
         /// The snapshot's zxid.
         zxid: Zxid,
@@ -325,10 +338,10 @@ pub enum Report {
         /// The names of the removed files.
         files: Vec<String>,
     },
-    /// [`Command::PurgeToNewest`] has begun to purge snapshots that the server would otherwise retain.
-    PurgingToNewest {
-        /// The zxid of the snapshot that stays.
-        zxid: Zxid,
+    /// The volume is too small for the retained snapshots, so the oldest one is purged.
+    GivingUp {
+        /// The number of snapshots that stay.
+        left: usize,
     },
     /// Another program has removed or changed files that recovery needs.
     Files(FileEvent),

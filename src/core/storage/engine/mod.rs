@@ -20,10 +20,10 @@
 //!
 //! Disk space is reserved in advance, so that a full disk is detected before a transaction is accepted. Each batch has
 //! a *cost*, an upper bound for its size on disk. The caller may accept batches until their total cost reaches a limit,
-//! which it receives in [`Report::Space`]. The disk blocks up to that limit are already allocated.
+//! which it receives in [`Report::Room`]. The disk blocks up to that limit are already allocated.
 //!
 //! If the next segment cannot be allocated, the report says so, and the log core tries again at every tick. To avoid
-//! that, the caller takes snapshots sooner when the volume has little [`Room`].
+//! that, it gives up files, and has the caller take snapshots sooner (`volume`).
 //!
 //! A failed write or sync of the log is fatal. The one exception is a write that ran out of space, which is retried.
 //! After a fatal error, the log core sends [`Report::Failed`], and then reports and acknowledges nothing more.
@@ -58,6 +58,7 @@ mod space;
 #[cfg(test)]
 mod tests;
 mod truncate;
+mod volume;
 mod write_retry;
 mod zeroing;
 
@@ -70,7 +71,8 @@ use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
-    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, ScrubEvent, ShortSegments,
+    Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, RoomState, ScrubEvent,
+    ShortSegments,
 };
 use self::marker::MarkerWriter;
 use self::purge::Purge;
@@ -225,6 +227,7 @@ impl LogCore {
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
             Command::Install { source, log_id } => {
                 self.is_unloaded = false;
+                self.gauge.request();
                 self.handle_control(Control::Install { source, log_id });
             }
             Command::Keep(after) => self.purge.keep_after(after),
@@ -236,7 +239,7 @@ impl LogCore {
                 self.snapshots.release_tree();
                 self.scrub.stop();
             }
-            Command::PurgeToNewest => self.purge_to_newest(),
+            Command::Estimate(len) => self.gauge.note_estimate(len),
             Command::Hold(hold) => self.handle_hold(hold),
             Command::Tick => self.handle_tick(),
             Command::Close => {
@@ -298,7 +301,7 @@ impl LogCore {
             // Let the caller log the loss first, because restoring blocks this thread.
             return Ok(true);
         }
-        self.measure_room(disk);
+        self.plan_room(disk)?;
         // Background work (preallocation and snapshots) gets one turn for each log frame, so that constant load cannot
         // starve it. The work normally starts while the frame is being written. If the write completed too soon for
         // that, the work starts now, before the next frame.
@@ -316,7 +319,7 @@ impl LogCore {
         // The background work may have prepared a segment that queued batches were waiting for, so try to append again.
         again |= self.submit_append(disk)?;
         self.report_space();
-        Ok(again)
+        Ok(again || self.gauge.is_due() && !self.guard.needs_restore())
     }
 
     /// Processes a completed disk operation.

@@ -63,7 +63,8 @@ pub(super) fn begin_segment(
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;
     let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
-    let mut len = options.segment_len_within(disk.free_bytes()).max(needed);
+    // If the lengths of segments follow the room on the volume, the next one gets its length from the plan.
+    let mut len = if options.short_segments.is_some() { needed } else { options.segment_len.max(needed) };
     let file = match disk.create(NEW_NAME, len) {
         // The disk has no space for a segment of normal length, so create one that holds only this frame. Later records
         // go into the next segment, once the disk has space for it.

@@ -57,6 +57,7 @@ impl LogCore {
         let lens = files.iter().filter_map(|file| Some((segment_sequence(&file.name)?, file.len))).collect();
         let newest = snapshots.last().map(|&zxid| snapshot_name(zxid));
         let snapshot_len = files.iter().find(|file| Some(&file.name) == newest.as_ref()).map_or(0, |file| file.len);
+        let loaded = snapshots.last().copied();
         let mut core = Self {
             options,
             log_id,
@@ -78,12 +79,12 @@ impl LogCore {
             activity: Activity::default(),
             reports: VecDeque::new(),
         };
+        core.scrub.note_read_back(loaded);
         let allocates_soon =
             !core.segments.has_next() && core.segments.current.as_ref().is_none_or(|segment| segment.opened);
         if allocates_soon && disk.free_bytes() < core.options.segment_len_min() {
             core.space.await_allocation();
         }
-        core.report_space();
         Ok(core)
     }
 
@@ -124,6 +125,8 @@ impl LogCore {
         self.controls.limit_barriers(durable);
         self.guard.continue_from(old.guard);
         self.purge.continue_from(&old.purge);
+        self.inherit(old.gauge.experience);
+        self.scrub.note_read_back(old.scrub.read_back().filter(|_| self.log_id == old.log_id));
         self.zeroing = old.zeroing.restarted();
         self.marker.request(durable);
         Ok(())

@@ -19,6 +19,7 @@ use super::LogCore;
 use super::background::Background;
 use super::interface::{Hold, KEPT_BYTES_MAX, Report};
 use super::replaced_files::is_kept;
+use super::volume::GiveUp;
 use crate::ids::Zxid;
 use crate::storage::damaged::is_damaged;
 use crate::storage::disk::{Disk, DiskError, FileId, NameOperation, Operation};
@@ -92,8 +93,9 @@ impl Purge {
         Self { leftovers, ..Self::default() }
     }
 
-    /// Moves `files` into the purge queue.
-    pub(super) fn choose(&mut self, files: &mut Vec<String>) {
+    /// Moves `files`, which have `bytes` in all, into the purge queue.
+    pub(super) fn choose(&mut self, files: &mut Vec<String>, bytes: u64) {
+        self.pending_bytes += bytes;
         self.chosen.append(files);
     }
 
@@ -115,8 +117,12 @@ impl Purge {
         self.written = if self.dying.is_empty() { 0 } else { self.written + len as u64 };
     }
 
-    pub(super) const fn bytes_to_free(&self) -> u64 {
-        self.pending_bytes
+    pub(super) fn bytes_to_free(&self) -> u64 {
+        if self.is_running() { self.pending_bytes } else { 0 }
+    }
+
+    fn is_running(&self) -> bool {
+        !(self.chosen.is_empty() && self.renamed.is_empty() && self.dying.is_empty())
     }
 
     /// The time left in the current pause between two purge steps.
@@ -139,12 +145,38 @@ impl LogCore {
         self.choose_segments(0);
     }
 
-    /// Gives up the replaced files, and about `bytes` of the log that is kept only for others. It also catches up on a
-    /// purge that a stop has prevented, or that was turned off before this start.
-    pub(super) fn make_room(&mut self, bytes: u64) {
-        self.remove_replaced_files();
-        self.choose_snapshots();
-        self.choose_segments(bytes);
+    /// Begins to purge files that the server would keep if it had room.
+    pub(super) fn give_up(&mut self, step: GiveUp) {
+        let covered = |core: &Self| covered_segments(&core.segments.in_use, core.snapshots.on_disk[0]);
+        match step {
+            GiveUp::Obsolete => {
+                self.remove_replaced_files();
+                // A stop has prevented this purge, or it was turned off before this start.
+                if self.snapshots.on_disk.len() > self.options.snapshots_retained {
+                    self.choose_snapshots();
+                }
+            }
+            GiveUp::LogForOthers(bytes) => self.choose_segments(bytes),
+            GiveUp::Leftovers => {
+                let mut names: Vec<_> = self.dispensable_leftovers().cloned().collect();
+                self.purge.leftovers.retain(|name| !names.contains(name));
+                let bytes = self.gauge.size_of(&names).total();
+                self.purge.choose(&mut names, bytes);
+            }
+            // The scrub takes this from the plan.
+            GiveUp::AfterReadBack => {}
+            GiveUp::OldestLog if covered(self) > 0 => _ = self.choose_oldest_segment(),
+            GiveUp::OldestLog | GiveUp::OldestSnapshot => {
+                self.choose_snapshots_before(self.snapshots.on_disk[1]);
+                self.reports.push_back(Report::GivingUp { left: self.snapshots.on_disk.len() });
+            }
+        }
+    }
+
+    /// The leftovers that may go early. Damaged files may, once a leader has sent data: it has every committed write.
+    pub(super) fn dispensable_leftovers(&self) -> impl Iterator<Item = &String> {
+        let has_data = self.frames.durable.zxid > Zxid::ZERO || self.snapshots.is_installing();
+        self.purge.leftovers.iter().filter(move |name| has_data || !is_damaged(name))
     }
 
     fn choose_snapshots(&mut self) {
@@ -165,41 +197,10 @@ impl LogCore {
         self.purge.chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
     }
 
-    /// Frees space when the disk is full. It purges the segments that were kept only for other servers, even though
-    /// those servers still need them.
-    pub(super) fn purge_kept(&mut self) {
-        (self.purge.hold, self.purge.kept_after) = (Hold::default(), None);
-        self.purge_spare();
-    }
-
-    /// Purges the segments that were kept only in case a learner returns.
-    pub(super) fn purge_spare(&mut self) {
-        self.purge.spare_bytes = 0;
-        self.choose_segments(0);
-    }
-
-    /// See [`super::Command::PurgeToNewest`].
-    pub(super) fn purge_to_newest(&mut self) {
-        let Some(&newest) = self.snapshots.on_disk.last() else { return };
-        if self.options.snapshots_retained == 0 || self.is_rebuilding() || self.guard.needs_restore() {
-            return;
-        }
-        if self.snapshots.on_disk.len() > 1 {
-            self.reports.push_back(Report::PurgingToNewest { zxid: newest });
-        }
-        self.choose_snapshots_before(newest);
-        for _ in 0..covered_segments(&self.segments.in_use, newest) {
-            self.choose_oldest_segment();
-        }
-    }
-
     /// Purges the segments that only the previous hold has kept, without waiting for the next snapshot.
     pub(super) fn handle_hold(&mut self, hold: Hold) {
         let was_holding = self.held_bytes() > 0;
         self.purge.hold = hold;
-        if self.space.is_full() {
-            self.purge.hold = Hold::default();
-        }
         if was_holding && !self.is_rebuilding() && !self.guard.needs_restore() {
             self.choose_segments(0);
         }
@@ -241,11 +242,6 @@ impl LogCore {
         Some(first + in_use[at + 1..].iter().map(len_of).sum::<u64>())
     }
 
-    /// Removes the damaged files now, to free their space. Call this only if a leader or the log has their data.
-    pub fn give_up_damaged_files(&mut self) {
-        self.purge.chosen.extend(self.purge.leftovers.extract_if(.., |name| is_damaged(name)));
-    }
-
     /// Selects the segments to delete. A segment can be deleted once the oldest snapshot covers all its records. If
     /// another server still needs those records, the segment is kept anyway. The segments kept for that reason may take
     /// at most `KEPT_BYTES_MAX` bytes in total. The hold works in the same way, with its own limit.
@@ -279,8 +275,7 @@ impl LogCore {
 
     /// Whether a purge is in progress. The core then has work even without new commands.
     pub fn is_purging(&self) -> bool {
-        let Purge { chosen, renamed, dying, .. } = &self.purge;
-        !(chosen.is_empty() && renamed.is_empty() && dying.is_empty())
+        self.purge.is_running()
     }
 
     /// Marks the chosen files for removal. The purge removes them, or else the next opening of the directory does.
@@ -379,7 +374,7 @@ impl LogCore {
             Ok(()) | Err(DiskError::NotFound { .. }) => {
                 self.purge.dying.pop_front();
                 self.purge.paused_since = None;
-                self.gauge.request();
+                self.gauge.note_changed_files();
                 self.space.allow_retry();
             }
             Err(error) => self.fail(error),

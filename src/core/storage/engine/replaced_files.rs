@@ -117,6 +117,7 @@ impl LogCore {
     /// Queues the `.replaced` files for removal. The log core calls this when it no longer needs the files, or when
     /// room is short.
     pub(super) fn remove_replaced_files(&mut self) {
-        self.purge.choose(&mut self.kept.files);
+        let bytes = self.gauge.size_of(&self.kept.files).total();
+        self.purge.choose(&mut self.kept.files, bytes);
     }
 }

@@ -1,109 +1,240 @@
-//! Measures the room on the volume, so that the server's own files do not fill it.
+//! Measures the volume, and carries out the [`Plan`] for it.
 //!
-//! The caller spaces its snapshots by that [`Room`]. Files that are kept only for others count as room, because the log
-//! core gives them up before its own files need the space.
-//!
-//! Clients can write faster than a paced purge deletes. So while room is short, a purge does not pause. And the log then
-//! waits for a running purge or snapshot, instead of taking the space of the snapshot that would free it.
+//! A file system may not tell its free space, and it shows no quota. So an error for lack of space is a measurement too:
+//! it limits the total size of the server's files, until an allocation shows that there is more.
 
+use std::collections::BTreeMap;
 use std::mem;
 
 use super::LogCore;
-use super::interface::{Report, Room};
-use crate::storage::disk::Disk;
+use super::volume::{Files, Plan, Volume};
+use crate::ids::Zxid;
+use crate::storage::blocking::remove_if_present;
+use crate::storage::disk::{BLOCK_LEN, Disk, DiskError};
+use crate::storage::log::format::NEW_NAME;
+use crate::storage::placement::is_beside_snapshots;
+use crate::storage::retention::covered_segments;
+use crate::storage::snapshot::format::{snapshot_name, temporary_name};
 
-/// Decides when to measure the room, and when to report it.
+/// The number of trials that find a hidden limit after an allocation has failed.
+const BISECTIONS: u32 = 6;
+
+/// The folder whose volume is meant.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Folder {
+    Log,
+    Snapshots,
+}
+
+/// What the log core has learned about its volumes. It outlasts a reload.
+#[derive(Clone, Copy, Default)]
+pub(in crate::storage) struct Experience {
+    /// For each [`Folder`], a limit on the server's files that the file system does not show.
+    limits: [Option<u64>; 2],
+    /// The caller's estimate of the next snapshot.
+    estimate: Option<u64>,
+    /// The length of a snapshot that has failed. It may have been the leader's, and longer than one of the caller's tree.
+    failed_len: u64,
+}
+
+/// The last measurement, and when the next one is due.
 pub(super) struct RoomGauge {
+    pub(super) experience: Experience,
+    pub(super) plan: Plan,
+    /// The length of each file. `None` if files have come or gone since.
+    lens: Option<BTreeMap<String, u64>>,
     is_due: bool,
-    /// Whether less space was free than the server's own files need next.
-    is_short: bool,
-    reported: Option<Room>,
-    /// The ticks since the last snapshot at which the disk was full.
-    full_ticks: u32,
+    /// Whether to try if a hidden limit has risen.
+    doubts_limits: bool,
 }
 
 impl RoomGauge {
-    pub(super) const fn new() -> Self {
-        Self { is_due: true, is_short: false, reported: None, full_ticks: 0 }
-    }
-
-    pub(super) const fn tick(&mut self, is_full: bool) {
-        self.is_due = true;
-        self.full_ticks = if is_full { self.full_ticks.saturating_add(1) } else { 0 };
-    }
-
-    pub(super) const fn note_snapshot(&mut self) {
-        self.tick(false);
+    pub(super) fn new() -> Self {
+        let (experience, plan) = Default::default();
+        Self { experience, plan, lens: None, is_due: true, doubts_limits: false }
     }
 
     pub(super) const fn request(&mut self) {
         self.is_due = true;
     }
+
+    pub(super) const fn is_due(&self) -> bool {
+        self.is_due
+    }
+
+    pub(super) const fn tick(&mut self, is_full: bool) {
+        self.is_due = true;
+        self.doubts_limits |= is_full || self.plan.is_short;
+    }
+
+    pub(super) const fn note_estimate(&mut self, len: u64) {
+        (self.experience.estimate, self.is_due) = (Some(len), true);
+    }
+
+    pub(super) fn note_changed_files(&mut self) {
+        (self.lens, self.is_due) = (None, true);
+    }
+
+    pub(super) fn note_snapshot(&mut self) {
+        (self.experience.failed_len, self.doubts_limits) = (0, true);
+        self.note_changed_files();
+    }
+
+    pub(super) fn size_of<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Files {
+        let mut files = Files::default();
+        for name in names {
+            let len = self.lens.as_ref().and_then(|lens| lens.get(name)).copied().unwrap_or(0);
+            *if is_beside_snapshots(name) { &mut files.snapshots } else { &mut files.log } += len;
+        }
+        files
+    }
 }
 
-/// Keeps the five highest bits, so that a small change causes no report.
-fn coarse(bytes: u64) -> u64 {
-    bytes & u64::MAX << bytes.checked_ilog2().unwrap_or(0).saturating_sub(4)
+impl Folder {
+    /// Also returns the free space that the file system shows. Folders on one volume count as the log's.
+    fn resolve(self, disk: &mut dyn Disk) -> (Self, u64) {
+        let elsewhere = if self == Self::Snapshots { disk.free_bytes_for_snapshots() } else { None };
+        elsewhere.map_or_else(|| (Self::Log, disk.free_bytes()), |free| (self, free))
+    }
+
+    /// The size of the server's files on this folder's volume.
+    fn used(self, disk: &mut dyn Disk) -> Result<u64, DiskError> {
+        let is_apart = disk.free_bytes_for_snapshots().is_some();
+        let is_here = |name: &str| !is_apart || is_beside_snapshots(name) == (self == Self::Snapshots);
+        Ok(list(disk)?.into_iter().filter(|(name, _)| is_here(name)).map(|(_, len)| len).sum())
+    }
+
+    /// Tries whether `len` bytes can be allocated. The next start removes the file if a crash leaves it.
+    pub(super) fn takes(self, disk: &mut dyn Disk, len: u64) -> Result<bool, DiskError> {
+        let name = if self == Self::Log { NEW_NAME.to_owned() } else { temporary_name(Zxid::MAX) };
+        remove_if_present(disk, &name)?;
+        match disk.create(&name, len) {
+            Ok(file) => disk.close(file),
+            Err(DiskError::Full { .. }) => return Ok(false),
+            // The guard deals with a deleted directory.
+            Err(DiskError::NotFound { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        remove_if_present(disk, &name).map(|()| true)
+    }
+}
+
+fn list(disk: &mut dyn Disk) -> Result<BTreeMap<String, u64>, DiskError> {
+    match disk.list() {
+        // The guard deals with a deleted directory.
+        Err(DiskError::NotFound { .. }) => Ok(BTreeMap::new()),
+        files => Ok(files?.into_iter().map(|file| (file.name, file.len)).collect()),
+    }
 }
 
 impl LogCore {
     pub(super) fn is_short_of_room(&self) -> bool {
-        self.gauge.is_short || self.space.is_full()
+        self.gauge.plan.is_short || self.space.is_full()
     }
 
-    /// Whether a purge is running, or a snapshot that may lead to one. Closing abandons both. A snapshot that is ahead of
-    /// the log does not count, because it waits for the log itself.
-    pub(super) fn is_making_room(&self) -> bool {
-        let will_publish = self.snapshots.routine_zxid().is_some_and(|zxid| zxid <= self.frames.durable.zxid);
-        !self.is_closing() && (self.is_purging() || will_publish && self.options.snapshots_retained > 0)
+    pub(in crate::storage) const fn experience(&self) -> Experience {
+        self.gauge.experience
     }
 
-    /// Whether a server is about to begin a snapshot because of [`Room::awaits_snapshots`]. It has until the second tick.
-    pub(super) fn expects_snapshot(&self) -> bool {
-        let fits = |room: Room| room.snapshots_retained > 0 && room.snapshot_bytes() > self.snapshots.newest_len;
-        self.options.short_segments.is_some()
-            && self.gauge.full_ticks < 2
-            && self.gauge.reported.is_some_and(fits)
-            && self.segments.in_use.len() > 1
-            && self.snapshots.on_disk.last() < Some(&self.frames.durable.zxid)
+    /// Continues with what an earlier core has learned about the same volumes.
+    pub(in crate::storage) const fn inherit(&mut self, experience: Experience) {
+        self.gauge.experience = experience;
+        self.gauge.request();
     }
 
-    /// Whether the next segment must wait, because it would take the space of a snapshot.
-    pub(super) fn waits_for_room(&self, disk: &mut dyn Disk) -> bool {
-        if !self.is_making_room() {
-            return false;
-        }
-        let snapshot = if disk.free_bytes_for_snapshots().is_some() { 0 } else { self.snapshots.bytes_to_write() };
-        let free = disk.free_bytes();
-        free < snapshot + self.options.segment_len_within(free) + self.options.segment_len_min()
+    /// The caller's estimate of the next snapshot, or else the length of the last one.
+    pub(super) fn estimate(&self) -> u64 {
+        self.gauge.experience.estimate.unwrap_or(self.snapshots.newest_len)
     }
 
-    /// Measures the room if that is due. Makes room if it is short, and reports a change.
-    pub(super) fn measure_room(&mut self, disk: &mut dyn Disk) {
-        if !mem::take(&mut self.gauge.is_due) || self.is_rebuilding() || self.guard.needs_restore() {
-            return;
+    /// Records that `len` more bytes did not fit. If the file system shows that much, finds how many do.
+    pub(super) fn note_no_space(&mut self, disk: &mut dyn Disk, folder: Folder, len: u64) -> Result<(), DiskError> {
+        self.gauge.request();
+        let (folder, shown) = folder.resolve(disk);
+        if shown < len {
+            return Ok(());
         }
-        let (free, elsewhere) = (disk.free_bytes(), disk.free_bytes_for_snapshots());
-        if free == u64::MAX {
-            return;
+        let (mut fits, mut step) = (0, len);
+        for _ in 0..BISECTIONS {
+            step /= 2;
+            if step >= BLOCK_LEN as u64 && folder.takes(disk, fits + step)? {
+                fits += step;
+            }
         }
-        let (retained, free_soon) = (self.options.snapshots_retained, free + self.purge.bytes_to_free());
-        let mut room = Room {
-            bytes: coarse(free_soon + self.surplus_bytes()),
-            elsewhere: elsewhere.map(coarse),
-            snapshots_missing: retained.saturating_sub(self.snapshots.on_disk.len()) as u64,
-            snapshots_retained: retained as u64,
-            awaits_snapshots: false,
-        };
-        // At least a snapshot's size of log lies between two snapshots.
-        let needed = (room.snapshots_to_come() + 1) * self.snapshots.newest_len + 2 * self.options.segment_len_min();
-        self.gauge.is_short = free < needed || elsewhere.is_some_and(|free| free < self.snapshots.newest_len);
-        if free_soon < needed {
-            self.make_room(needed - free_soon);
+        self.gauge.experience.limits[folder as usize] = Some(folder.used(disk)? + fits);
+        // Another program may have taken the space only for a moment.
+        self.gauge.doubts_limits = true;
+        Ok(())
+    }
+
+    /// Records that a snapshot had no space beyond `written` bytes. Call this while its file exists.
+    pub(super) fn note_failed_snapshot(&mut self, disk: &mut dyn Disk, written: u64) -> Result<(), DiskError> {
+        self.gauge.experience.failed_len = self.estimate().max(written + BLOCK_LEN as u64);
+        self.note_no_space(disk, Folder::Snapshots, super::snapshots::LONG_SLICE_LEN as u64)
+    }
+
+    /// The lower of what the file system shows, and of what a hidden limit leaves.
+    fn free_bytes(&mut self, disk: &mut dyn Disk, folder: Folder, shown: u64) -> Result<u64, DiskError> {
+        let Some(limit) = self.gauge.experience.limits[folder as usize] else { return Ok(shown) };
+        let used = folder.used(disk)?;
+        let mut free = limit.saturating_sub(used);
+        // A trial would take the space of a running snapshot.
+        if self.gauge.doubts_limits && self.snapshots.job().is_none() {
+            let segment = if folder == Folder::Log { self.options.segment_len_min() } else { BLOCK_LEN as u64 };
+            let mut step = segment.max(self.estimate() / 4);
+            let enough = (2 * (self.estimate() + segment)).max(free + step).min(shown);
+            while free < enough && folder.takes(disk, (free + step).min(shown))? {
+                (free, step) = (free + step, 2 * step);
+            }
+            self.gauge.experience.limits[folder as usize] = Some(if free > 0 { used + free } else { limit });
         }
-        room.awaits_snapshots = self.space.is_full() && self.segments.in_use.len() > 1;
-        if self.gauge.reported.replace(room) != Some(room) {
-            self.reports.push_back(Report::Room(room));
+        Ok(free.min(shown))
+    }
+
+    fn measure(&mut self, disk: &mut dyn Disk) -> Result<Volume, DiskError> {
+        let (shown, elsewhere) = (disk.free_bytes(), disk.free_bytes_for_snapshots());
+        let free = self.free_bytes(disk, Folder::Log, shown)?;
+        let elsewhere = elsewhere.map(|shown| self.free_bytes(disk, Folder::Snapshots, shown)).transpose()?;
+        self.gauge.doubts_limits = false;
+        if self.gauge.lens.is_none() {
+            self.gauge.lens = Some(list(disk)?);
         }
+        let (on_disk, in_use) = (&self.snapshots.on_disk, &self.segments.in_use);
+        let (purges, newest) = (self.options.snapshots_retained > 0, on_disk.last().copied());
+        let replaceable = if purges { &on_disk[..on_disk.len().saturating_sub(1)] } else { &[] };
+        let names: Vec<_> = replaceable.iter().map(|&zxid| snapshot_name(zxid)).collect();
+        let (expired, older) = names.split_at(names.len().saturating_sub(self.options.snapshots_retained.max(1) - 1));
+        let covered = newest.filter(|_| purges).map_or(0, |zxid| covered_segments(in_use, zxid));
+        let for_others = self.surplus_bytes();
+        let older_log = self.segments.len_of(&in_use[..covered]) - for_others;
+        let recent_log = self.segments.len_of(&in_use[covered..in_use.len().saturating_sub(1)]);
+        Ok(Volume {
+            free,
+            elsewhere,
+            purging: self.purge.bytes_to_free(),
+            obsolete: self.gauge.size_of(self.kept.files.iter().chain(expired)),
+            for_others,
+            leftovers: self.gauge.size_of(self.dispensable_leftovers()),
+            older: Files { log: older_log, ..self.gauge.size_of(older) },
+            is_read_back: self.scrub.read_back().is_some_and(|zxid| Some(zxid) == newest),
+            newest: Files { log: recent_log, snapshots: self.snapshots.newest_len },
+            snapshot_len: self.estimate().max(self.gauge.experience.failed_len),
+            snapshot_written: self.snapshots.bytes_written(),
+            has_next: self.segments.has_next(),
+            is_stuck: self.segments.current.is_none() || self.lacks_segment() && !self.snapshots.is_busy(),
+        })
+    }
+
+    /// Measures the volume if that is due, and gives up the files that the plan names.
+    pub(super) fn plan_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        if self.guard.needs_restore() || !mem::take(&mut self.gauge.is_due) {
+            return Ok(());
+        }
+        self.gauge.plan = self.measure(disk)?.plan(&self.options);
+        // Only the next measurement shows what a purge has freed.
+        if let Some(step) = self.gauge.plan.give_up.filter(|_| !self.is_purging() && !self.is_closing()) {
+            self.give_up(step);
+        }
+        Ok(())
     }
 }

@@ -6,7 +6,7 @@
 //!
 //! The log's own writes hide another program's writes from the guard. So the *recent* segments, which the log has
 //! written to since their last check, are read more often. Each new snapshot is read too, unless a newer
-//! one arrives first.
+//! one arrives first. If older files must make room, it is read at once, even if the scrub is off.
 
 use std::collections::VecDeque;
 use std::mem;
@@ -16,6 +16,7 @@ use super::LogCore;
 use super::background::Background;
 use super::guard::FileKind;
 use super::interface::{Report, ScrubEvent};
+use super::volume::GiveUp;
 use crate::ids::Zxid;
 use crate::storage::blocking::read_range;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
@@ -48,6 +49,8 @@ pub(super) struct Scrub {
     recent: VecDeque<FileKind>,
     /// The newest snapshot, until its first check. It comes last, or frequent snapshots would keep a pass from ending.
     new_snapshot: Option<Zxid>,
+    /// The last snapshot that was read from the disk, and was sound.
+    read_back: Option<Zxid>,
     /// Where the log ended when the recent segments were last chosen.
     checked: Position,
     reading: Option<Reading>,
@@ -92,6 +95,7 @@ impl Scrub {
             pass: None,
             recent: VecDeque::new(),
             new_snapshot: None,
+            read_back: None,
             checked: end,
             reading: None,
             budget: 0,
@@ -104,7 +108,15 @@ impl Scrub {
     }
 
     pub(super) const fn check_soon(&mut self, snapshot: Zxid) {
-        self.new_snapshot = Some(snapshot);
+        (self.new_snapshot, self.read_back) = (Some(snapshot), None);
+    }
+
+    pub(super) const fn read_back(&self) -> Option<Zxid> {
+        self.read_back
+    }
+
+    pub(super) const fn note_read_back(&mut self, snapshot: Option<Zxid>) {
+        self.read_back = snapshot;
     }
 
     /// Closes the file that is being read. No read may be in flight.
@@ -188,11 +200,35 @@ impl LogCore {
         }
     }
 
+    fn may_scrub(&self) -> bool {
+        !self.scrub.is_stopped && self.guard.phase().is_none() && !self.is_rebuilding()
+    }
+
+    /// Whether the newest snapshot is being read without a pause, so that older files can make room.
+    pub(super) fn is_reading_back(&self) -> bool {
+        self.gauge.plan.give_up == Some(GiveUp::AfterReadBack) && self.may_scrub()
+    }
+
     /// Runs the next slice. Returns whether more work can start without waiting for a completion.
     pub(super) fn do_scrub(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        let may_read =
-            self.scrub.budget > 0 && !self.scrub.is_stopped && self.guard.phase().is_none() && !self.is_rebuilding();
-        if !may_read {
+        let urgent =
+            self.snapshots.on_disk.last().filter(|_| self.is_reading_back()).map(|&zxid| FileKind::Snapshot(zxid));
+        if let Some(kind) = urgent.filter(|&kind| self.scrub.reading.as_ref().is_none_or(|it| it.kind != kind)) {
+            match (self.scrub.reading.as_ref(), &mut self.scrub.pass) {
+                (Some(interrupted), _) if interrupted.is_recent => self.scrub.recent.push_front(interrupted.kind),
+                (Some(interrupted), Some(pass)) => pass.waiting.push_front(interrupted.kind),
+                _ => {}
+            }
+            self.scrub.close_file(disk);
+            self.scrub.new_snapshot = None;
+            self.open_file(disk, kind, false)?;
+            if self.scrub.reading.is_none() {
+                // The next measurement tries again.
+                self.gauge.plan.give_up = None;
+            }
+            return Ok(true);
+        }
+        if urgent.is_none() && (self.scrub.budget == 0 || !self.may_scrub()) {
             return Ok(false);
         }
         let Some(mut reading) = self.scrub.reading.take() else { return self.open_next_file(disk) };
@@ -216,6 +252,12 @@ impl LogCore {
         let is_in_place = named == Some(disk.stat_open(reading.file)?.identity);
         disk.close(reading.file);
         self.background.use_slice();
+        if Some(reading.kind) == self.snapshots.on_disk.last().map(|&zxid| FileKind::Snapshot(zxid)) {
+            let is_sound = outcome.is_ok() && is_in_place && self.has_file(reading.kind);
+            self.scrub.read_back = self.snapshots.on_disk.last().copied().filter(|_| is_sound);
+            self.gauge.note_changed_files();
+            self.guard.request_check();
+        }
         if let Some(damage) = outcome.err().filter(|_| is_in_place) {
             self.repair_file(disk, reading.kind, damage)?;
         }
@@ -255,16 +297,20 @@ impl LogCore {
             None => self.scrub.new_snapshot.take().map(FileKind::Snapshot),
         });
         let Some(kind) = next else { return self.finish_pass(disk) };
-        if !self.has_file(kind) || recent.is_some() && !self.needed_files()(kind) {
-            return Ok(true);
+        if self.has_file(kind) && (recent.is_none() || self.needed_files()(kind)) {
+            self.open_file(disk, kind, recent.is_some())?;
         }
+        Ok(true)
+    }
+
+    fn open_file(&mut self, disk: &mut dyn Disk, kind: FileKind, is_recent: bool) -> Result<(), StorageError> {
         let file = match disk.open(&kind.name()) {
             Ok(file) => file,
             // The guard deals with a lost file. Other failures, such as a lack of descriptors, are no damage.
-            Err(DiskError::NotFound { .. }) => return Ok(true),
+            Err(DiskError::NotFound { .. }) => return Ok(()),
             Err(error) => {
                 self.reports.push_back(Report::Scrub(ScrubEvent::Skipped { error: error.into() }));
-                return Ok(true);
+                return Ok(());
             }
         };
         let len = disk.len(file)?;
@@ -275,8 +321,8 @@ impl LogCore {
             }
             FileKind::Marker => unreachable!("the marker holds no data"),
         };
-        self.scrub.reading = Some(Reading { kind, is_recent: recent.is_some(), file, len, verifier, failure: None });
-        Ok(true)
+        self.scrub.reading = Some(Reading { kind, is_recent, file, len, verifier, failure: None });
+        Ok(())
     }
 
     /// Ends a pass with the files of one block, whose bytes the guard has in memory.

@@ -13,6 +13,8 @@ use std::mem;
 use super::LogCore;
 use super::background::Background;
 use super::guard::FileKind;
+use super::room::Folder;
+use super::volume::Plan;
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::log::Batch;
@@ -200,7 +202,7 @@ impl LogCore {
             return if begun { self.sync_log(disk, self.frames.durable.zxid) } else { Ok(false) };
         }
         match mem::replace(&mut self.segments.next, Next::Absent) {
-            Next::Absent if can_retry && !self.waits_for_room(disk) => {}
+            Next::Absent if can_retry => {}
             synced @ Next::Synced(_) => {
                 self.segments.next = synced;
                 self.submit_names(disk, NameOperation::Sync, Background::ReserveName)?;
@@ -216,9 +218,6 @@ impl LogCore {
             Ok(created) => created,
             Err(DiskError::Full { .. }) => {
                 self.space.record_failed_allocation();
-                self.gauge.request();
-                self.remove_replaced_files();
-                self.purge_kept();
                 return Ok(false);
             }
             // The directory has just been deleted.
@@ -236,38 +235,48 @@ impl LogCore {
         Ok(true)
     }
 
-    /// Creates the next segment file with a length that suits the free space. Returns the file and its length.
-    fn create_next(&self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
-        let name = segment_name(sequence);
+    /// Creates the next segment file with the length that the plan allows. Returns the file and its length.
+    fn create_next(&mut self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
+        let (name, shortest) = (segment_name(sequence), self.options.segment_len_min());
+        let is_flexible = self.options.short_segments.is_some();
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
-        let mut len = self.options.segment_len_within(disk.free_bytes());
-        if needed > len {
-            // Sessions need space after a long record, also if it fills the disk.
-            len = needed + self.options.segment_len_min();
-        }
         // If space is low, the first segment may be shorter than the usual minimum. A short segment is better than
         // none: even a client that only reads needs a log write to start its session.
         let first = if self.segments.current.is_none() { FIRST_SEGMENT_LEN_MIN } else { u64::MAX };
-        let least = self.options.segment_len_min().min(first);
+        let (least, mut longest) = (shortest.min(first).max(needed), u64::MAX);
         loop {
-            match disk.create(&name, len) {
-                Err(DiskError::Full { .. }) if self.options.short_segments.is_some() && len > least.max(needed) => {
-                    let shorter = (len / 2).next_multiple_of(BLOCK_LEN as u64);
-                    len = shorter.max(least).max(needed);
+            self.gauge.request();
+            self.plan_room(disk)?;
+            let Plan { segment_len: Some(planned), unproven, .. } = self.gauge.plan else { break };
+            // Sessions need space after a long record, also if it fills the disk.
+            let len = if needed > planned { needed + shortest } else { planned }.min(longest).max(least);
+            let unproven = if is_flexible { unproven } else { 0 };
+            if unproven == 0 || Folder::Log.takes(disk, len + unproven)? {
+                match disk.create(&name, len) {
+                    Err(DiskError::Full { .. }) => {}
+                    created => return Ok((created?, len)),
                 }
-                created => return Ok((created?, len)),
             }
+            self.note_no_space(disk, Folder::Log, len + unproven)?;
+            if !is_flexible || len == least {
+                break;
+            }
+            longest = (len / 2).next_multiple_of(BLOCK_LEN as u64);
         }
+        self.plan_room(disk)?;
+        Err(DiskError::Full { file: name })
     }
 
-    /// Whether a full disk prevents the log from creating the segment that the next batch needs. Normally that cannot
-    /// happen, because disk space is reserved before a record is admitted. Only an unusually long record can need more
-    /// space than was reserved.
+    /// Whether the next batch fits into no segment that exists. Normally that cannot happen, because disk space is
+    /// reserved before a record is admitted. Only an unusually long record can need more space than was reserved.
+    pub(super) fn lacks_segment(&self) -> bool {
+        let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= self.rest_of_segment();
+        !self.segments.has_next() && self.frames.queue.front().is_some_and(|front| !fits(front))
+    }
+
+    /// Whether a full disk prevents the log from creating the segment that the next batch needs.
     pub(super) fn waits_for_segment(&self) -> bool {
-        let rest = self.rest_of_segment();
-        let fits = |batch: &Batch| FrameLayout::of(batch.record_len_max()).len as u64 <= rest;
-        let is_stuck = self.space.is_full() && !self.is_appending() && matches!(self.segments.next, Next::Absent);
-        is_stuck && self.frames.queue.front().is_some_and(|front| !fits(front))
+        self.space.is_full() && !self.is_appending() && self.lacks_segment()
     }
 
     /// Whether the next segment is too short for the waiting batch. This only happens with an unusually long record.

@@ -30,7 +30,7 @@ const SYNC_EVERY: u64 = 8 << 20;
 
 /// The slice length in bytes for a snapshot that hurries. It is still small enough for recovery to read each slice in
 /// one piece.
-const LONG_SLICE_LEN: usize = 240 << 10;
+pub(super) const LONG_SLICE_LEN: usize = 240 << 10;
 
 /// The pause between two slices of a snapshot while clients are writing. Without it, the snapshot would slow down the
 /// log, and thus the clients, in two ways. First, each slice competes with the log for the disk. Second, a log sync
@@ -83,15 +83,9 @@ impl Snapshots {
         self.job.is_some() || self.waiting.is_some()
     }
 
-    /// The zxid of the routine snapshot that is in progress or queued.
-    pub(super) fn routine_zxid(&self) -> Option<Zxid> {
-        let running = self.job.as_ref().filter(|job| job.purpose == Purpose::Routine).map(|job| job.info.zxid);
-        running.or_else(|| self.waiting.as_ref().map(|source| source.info().zxid))
-    }
-
-    /// About how many bytes the running snapshot, or else the next one, has yet to write.
-    pub(super) fn bytes_to_write(&self) -> u64 {
-        self.newest_len.saturating_sub(self.job.as_ref().map_or(0, |job| job.writer.offset()))
+    /// The bytes that the running snapshot has written.
+    pub(super) fn bytes_written(&self) -> u64 {
+        self.job.as_ref().map_or(0, |job| job.writer.offset())
     }
 
     pub(super) fn job(&self) -> Option<&SnapshotJob> {
@@ -233,7 +227,7 @@ impl LogCore {
         let Purpose::Install { log_id } = job.purpose else { return self.publish(disk, job) };
         disk.close(job.file);
         disk.sync_directory()?;
-        self.do_replace(disk, job.info.zxid, log_id, job.is_of_another_history)?;
+        self.do_replace(disk, job.info.zxid, job.writer.offset(), log_id, job.is_of_another_history)?;
         Ok(true)
     }
 
@@ -310,11 +304,15 @@ impl LogCore {
         let file = match disk.create(&name, 0) {
             Ok(file) => file,
             Err(error @ (DiskError::Full { .. } | DiskError::NotFound { .. })) => {
+                if matches!(error, DiskError::Full { .. }) {
+                    self.note_failed_snapshot(disk, 0)?;
+                }
                 self.report_failed_snapshot(info.zxid, purpose, error.into());
                 return Ok(());
             }
             Err(error) => return Err(error),
         };
+        self.gauge.request();
         self.snapshots.job = Some(SnapshotJob {
             is_of_another_history: source.is_of_another_history(),
             growth_max: source.growth_max(),
@@ -427,19 +425,24 @@ impl LogCore {
         self.snapshots.newest_len = done.len;
         self.choose_purge();
         self.gauge.note_snapshot();
+        self.space.allow_retry();
+        self.space.request_report();
     }
 
     fn abandon_snapshot(&mut self, disk: &mut dyn Disk, error: StorageError) -> Result<(), DiskError> {
         let Some(job) = self.snapshots.job.take() else { return Ok(()) };
         disk.close(job.file);
+        if matches!(error, StorageError::Disk(DiskError::Full { .. })) {
+            self.note_failed_snapshot(disk, job.writer.offset())?;
+        }
         remove_if_present(disk, &job.name)?;
         self.report_failed_snapshot(job.info.zxid, job.purpose, error);
         Ok(())
     }
 
     fn report_failed_snapshot(&mut self, zxid: Zxid, purpose: Purpose, error: StorageError) {
-        self.remove_replaced_files();
-        self.purge_spare();
+        self.gauge.request();
+        self.space.request_report();
         match purpose {
             Purpose::Routine => self.reports.push_back(Report::SnapshotFailed { zxid, error }),
             Purpose::Emergency => self.report_failed_restore(error),

@@ -1,10 +1,9 @@
-//! Tracks how much disk space is available for appending to the log. Also decides when to send the caller a new
-//! [`Report::Space`].
+//! Tracks the allocated space of the log, and decides when the caller gets a new [`Report::Room`].
 
 use std::mem;
 
 use super::LogCore;
-use super::interface::{Options, Report};
+use super::interface::{Options, Report, Room, RoomState};
 use super::segments::OpenSegment;
 use crate::storage::log::format::SEGMENT_HEADER_LEN;
 
@@ -20,18 +19,16 @@ pub(super) struct LogSpace {
     /// Whether a write to preallocated blocks has failed for lack of space. Such a failure shows that the file system
     /// copies on write, so preallocation does not guarantee space.
     copies_on_write: bool,
-    reported: Reported,
+    reported: Room,
     /// Whether the caller must get a report about disk space even if nothing has changed.
     is_report_due: bool,
     /// Whether the disk looks full, and no allocation has shown it yet. A report would wrongly say that there is space.
     awaits_allocation: bool,
 }
 
-/// The contents of the last `Report::Space`.
-#[derive(Clone, Copy, Default)]
-struct Reported {
-    admit_through: u64,
-    is_full: bool,
+/// Keeps the five highest bits, so that a small change causes no report.
+fn coarse(bytes: u64) -> u64 {
+    bytes & u64::MAX << bytes.checked_ilog2().unwrap_or(0).saturating_sub(4)
 }
 
 impl LogSpace {
@@ -41,7 +38,7 @@ impl LogSpace {
             is_full: false,
             may_retry: true,
             copies_on_write: false,
-            reported: Reported::default(),
+            reported: Room::UNLIMITED,
             is_report_due: true,
             awaits_allocation: false,
         }
@@ -65,6 +62,10 @@ impl LogSpace {
 
     pub(super) fn consume(&mut self, cost: u64) {
         self.consumed += cost;
+    }
+
+    pub(super) fn request_report(&mut self) {
+        self.is_report_due = true;
     }
 
     pub(super) fn allow_retry(&mut self) {
@@ -105,7 +106,7 @@ impl LogSpace {
     /// Takes over the disk space accounting from `old` when the log core reopens its directory.
     pub(super) fn continue_from(&mut self, old: &Self) {
         self.consumed = old.consumed;
-        self.reported = Reported::default();
+        self.reported = Room::UNLIMITED;
     }
 
     /// Resets the count of consumed log space to zero. The log core's caller resets its own count only when it receives
@@ -113,33 +114,30 @@ impl LogSpace {
     /// stay in step.
     pub(super) fn reset(&mut self) {
         self.consumed = 0;
-        self.reported = Reported::default();
+        self.reported = Room::UNLIMITED;
         self.is_report_due = true;
     }
 
-    /// Returns a `Report::Space` if one is due. `available` is the log space, in bytes, that is left for appends. A
-    /// report is due on request, or when that space has changed significantly since the last report.
-    ///
-    /// While the log core `may_get_space` by itself, it does not begin to report a full disk. Writes then wait instead of
-    /// being refused.
-    fn take_report(&mut self, available: u64, may_get_space: bool, options: &Options) -> Option<Report> {
+    /// Returns the report if one is due: on request, or when `room` differs significantly from the last one.
+    fn take_report(&mut self, mut room: Room, options: &Options) -> Option<Report> {
         if self.awaits_allocation {
             return None;
         }
-        let is_full = self.is_full && (self.reported.is_full || !may_get_space);
-        let admit_through = self.consumed + available;
-        let reported = self.reported.admit_through;
+        let (admit_through, reported) = (room.admit_through, self.reported.admit_through);
         // When space is scarce, report even a small increase, because it can unblock waiting writes.
         let is_scarce = options.short_segments.is_some_and(|short| reported < self.consumed + short.segment_len_min);
         let has_grown = admit_through >= reported + options.segment_len / 16 || is_scarce && admit_through > reported;
         let is_due = mem::take(&mut self.is_report_due);
         let is_revoked = self.copies_on_write && admit_through < reported;
-        if !(has_grown || is_revoked || is_due || is_full != self.reported.is_full) {
+        // A full disk is reported again only with the result of an allocation, for which the caller may be waiting.
+        let stays_full = room.state == RoomState::Full && self.reported.state == RoomState::Full;
+        let has_changed = !stays_full && Room { admit_through: reported, ..room } != self.reported;
+        if !(has_grown || is_revoked || is_due || has_changed) {
             return None;
         }
-        let admit_through = if is_revoked { admit_through } else { admit_through.max(reported) };
-        self.reported = Reported { admit_through, is_full };
-        Some(Report::Space { admit_through, full: is_full })
+        room.admit_through = if is_revoked { admit_through } else { admit_through.max(reported) };
+        self.reported = room;
+        Some(Report::Room(room))
     }
 }
 
@@ -147,6 +145,9 @@ impl LogCore {
     /// Computes how much log space is guaranteed to be available for appends. Reports that amount if it has changed
     /// significantly.
     pub(super) fn report_space(&mut self) {
+        if self.has_ended() {
+            return;
+        }
         let rest = self.segments.current.as_ref().map(|segment| segment.len - self.frames.end.offset);
         let ahead = self.segments.next.ready().map(|segment| segment.len - SEGMENT_HEADER_LEN as u64);
         let space = match (rest, ahead) {
@@ -160,11 +161,33 @@ impl LogCore {
             (Some(space), None) | (None, Some(space)) => space,
             (None, None) => 0,
         };
-        let is_allocating = self.space.may_retry() || self.segments.has_next();
-        let may_get_space =
-            (self.is_making_room() || self.expects_snapshot() || is_allocating) && !self.frames.is_refused();
-        if let Some(report) = self.space.take_report(space, may_get_space, &self.options) {
+        let plan = &self.gauge.plan;
+        let is_allocating = self.space.may_retry || self.segments.has_next();
+        let state = match plan.without_segment {
+            _ if !self.space.is_full => RoomState::Ok,
+            // Only an allocation ends that state.
+            _ if self.space.reported.state == RoomState::Full || self.frames.is_refused() => RoomState::Full,
+            RoomState::Ok if !(is_allocating || self.is_making_room()) => RoomState::Full,
+            state => state,
+        };
+        let is_awaited = self.space.is_full && plan.wants_snapshot;
+        let room = Room {
+            admit_through: self.space.consumed + space,
+            state,
+            spare: if state == RoomState::Ok { coarse(plan.spare) } else { 0 },
+            interval: if is_awaited { 0 } else { coarse(plan.interval) },
+            snapshot_room: coarse(plan.snapshot_room),
+            snapshot_len: (self.options.snapshots_retained > 0).then(|| self.estimate()),
+            record_len: self.options.record_len(),
+            reserve: self.options.short_segments.map_or(0, |short| short.reserve),
+        };
+        if let Some(report) = self.space.take_report(room, &self.options) {
             self.reports.push_back(report);
         }
+    }
+
+    /// Whether files are being given up. Closing abandons that.
+    fn is_making_room(&self) -> bool {
+        !self.is_closing() && (self.is_purging() || self.is_reading_back() || self.gauge.is_due())
     }
 }

@@ -136,7 +136,7 @@ impl Rig {
     }
 
     /// Resets the count of used log space, as a replica does after a truncation. Also drops the reports up to that
-    /// truncation, so that only later `Space` reports grant space.
+    /// truncation, so that only later reports grant space.
     fn count_anew(&mut self) {
         let is_change = |report: &Report| matches!(report, Report::Truncated { .. } | Report::Installed { .. });
         let at = self.reports.iter().rposition(is_change).expect("a truncation or installation was reported");
@@ -146,15 +146,14 @@ impl Rig {
 
     fn space(&self) -> (u64, bool) {
         let space = self.reports.iter().rev().find_map(|report| match report {
-            Report::Space { admit_through, full } => Some((*admit_through, *full)),
+            Report::Room(room) => Some((room.admit_through, room.state != RoomState::Ok)),
             _ => None,
         });
         space.expect("available space is reported at startup")
     }
 
     fn last_report(&self) -> &Report {
-        let reported =
-            |report: &&Report| !matches!(report, Report::Space { .. } | Report::Room(_) | Report::Durable { .. });
+        let reported = |report: &&Report| !matches!(report, Report::Room(_) | Report::Durable { .. });
         self.reports.iter().rev().find(reported).expect("the core sent a report")
     }
 

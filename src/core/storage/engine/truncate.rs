@@ -43,6 +43,7 @@ impl LogCore {
                         self.reopen_unchanged(disk)?;
                         // The failed truncation removed the preallocated segment, so the log now has less space. Report
                         // the reduced space before reporting the failure.
+                        self.plan_room(disk)?;
                         self.report_space();
                         self.reports.push_back(Report::TruncateImpossible { to, error: error.into() });
                     }

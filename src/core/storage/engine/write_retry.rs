@@ -26,15 +26,11 @@ use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::log::format::segment_name;
 
 impl LogCore {
-    /// Handles a frame write that failed for lack of disk space, and keeps the frame for a retry. To free space, it
-    /// purges the old files that this server retains only for the operator or for other servers.
+    /// Handles a frame write that failed for lack of disk space, and keeps the frame for a retry.
     pub(super) fn defer_append(&mut self, append: Append, block: BlockBuf) {
         self.frames.write = FrameWrite::Refused(append, block);
         self.space.record_failed_write();
-        // The purge normally starts when a segment cannot be preallocated. But the log core preallocates nothing while
-        // this frame waits for space, so the purge must start here.
-        self.remove_replaced_files();
-        self.purge_kept();
+        self.gauge.request();
     }
 
     /// Whether a frame is waiting for disk space. If so, a [`super::Command::Tick`] is needed to retry the write.

@@ -236,7 +236,7 @@ pub(super) fn load_named(
 
 /// Reloads the state from disk, as needed after a truncation ([`super::engine::Report::Truncated`]). This function makes
 /// `core` release the directory, runs recovery, and opens a new log core. The new core counts the log space that it
-/// grants (`Report::Space`) from zero again.
+/// grants (`Report::Room`) from zero again.
 ///
 /// # Errors
 /// The errors of [`recover`] and [`LogCore::open`]. After an error, no log core owns the directory.
@@ -246,11 +246,12 @@ pub fn reload(
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<(LogCore, Recovered), StorageError> {
-    let (how, log_id) = (core.options().clone(), core.log_id());
+    let (how, log_id, experience) = (core.options().clone(), core.log_id(), core.experience());
     core.release(disk)?;
     // The caller still has its history.
     let recovered = recover(disk, &Options { history_records_max: 0, ..options.clone() }, progress)?;
-    let core = LogCore::open(disk, how, &recovered.log, log_id)?;
+    let mut core = LogCore::open(disk, how, &recovered.log, log_id)?;
+    core.inherit(experience);
     Ok((core, recovered))
 }
 

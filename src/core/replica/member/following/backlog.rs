@@ -3,16 +3,12 @@
 use std::collections::VecDeque;
 
 use crate::ids::Zxid;
-use crate::replica::common::{BATCH_COST_MAX, Common};
+use crate::replica::common::Common;
 use crate::storage::log::{Batch, BatchBuilder};
 
 /// Above this size, the learner disconnects. It cannot rely on the leader to notice the lag, because observers send no
 /// ACKs. All records that it has buffered during its synchronization may arrive at once.
 const BACKLOG_BYTES_MAX: u64 = 384 << 20;
-
-/// The limit of a learner that has caught up, while its disk is full. It is larger than the
-/// leader's history (at most 64 MiB, `zab::history`), which may arrive at once.
-const SHORT_BACKLOG_BYTES_MAX: u64 = 128 << 20;
 
 /// A learner that is catching up reads more slowly from the leader above `QueueLimits::waiting` divided by this.
 ///
@@ -41,12 +37,12 @@ impl Backlog {
         Self { slow_bytes: waiting as u64 / SLOW_DIVISOR, ..Self::default() }
     }
 
-    pub(super) fn push(&mut self, zxid: Zxid, record: &[u8]) {
+    pub(super) fn push(&mut self, common: &Common, zxid: Zxid, record: &[u8]) {
         self.open.push(zxid, record);
         self.open_records += 1;
         // Limit the batch size, or the batch might never fit into the log. One turn can deliver a very large number of
         // records, but the log never offers more than two segment files of space at a time.
-        if self.open.cost() >= BATCH_COST_MAX {
+        if self.open.cost() >= common.space().room().reserve {
             self.queue_open();
         }
     }
@@ -70,9 +66,7 @@ impl Backlog {
         if self.queued.is_empty() {
             self.queue_open();
         }
-        let is_short = self.has_caught_up && common.space().is_disk_full();
-        let bytes_max = if is_short { SHORT_BACKLOG_BYTES_MAX } else { BACKLOG_BYTES_MAX };
-        let is_within_limit = self.queued_bytes() <= bytes_max;
+        let is_within_limit = self.queued_bytes() <= BACKLOG_BYTES_MAX;
         self.append_backlog(common);
         while self.unwritten.pop_front_if(|(last, _)| *last <= common.log_durable()).is_some() {}
         self.has_caught_up |= is_serving && self.queued.is_empty();
@@ -96,14 +90,10 @@ impl Backlog {
         }
     }
 
-    /// Whether the waiting records could fill the volume. A member without a leader takes no snapshot, so no purge would
-    /// make room for them, and it would wait for its log for ever.
-    pub(super) fn exceeds_volume(&self, common: &Common) -> bool {
-        if common.space().is_disk_full() {
-            return !self.queued.is_empty() || self.open_records > 0 && !common.space().fits(self.open.cost());
-        }
-        let until_snapshot = common.snapshots().room_bytes(common.pipeline().view());
-        self.queued_bytes() > common.space().record_room().min(until_snapshot).max(BATCH_COST_MAX)
+    /// The bytes of the records for which the log has granted no space.
+    pub(super) fn ungranted_bytes(&self, common: &Common) -> u64 {
+        let open = if self.open_records > 0 { self.open.cost() } else { 0 };
+        common.space().ungranted(self.queued_bytes() + open)
     }
 
     /// The number of batches that wait for log space.
@@ -131,6 +121,7 @@ impl Backlog {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::replica::common::BATCH_COST_MAX;
     use crate::zab::QueueLimits;
 
     #[test]

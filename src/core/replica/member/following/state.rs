@@ -21,7 +21,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::Relation;
 use crate::metrics::{Counter, Latency};
 use crate::pipeline::{DigestMismatch, FollowError};
-use crate::replica::common::{BATCH_COST_MAX, ClientRequest, Common, SubmitOptions, USUAL_RECORD_LEN, clients};
+use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
@@ -278,7 +278,9 @@ impl Following {
         self.uplink.hang_up(cx.common);
         // The tree may have records that still wait for log space, because a quorum can commit without this server. So
         // either the log takes them, or the tree goes with them. None was acknowledged, so that is like a restart.
-        if self.backlog.exceeds_volume(cx.common) && !cx.disk.has_lost_files() {
+        // A member without a leader takes no snapshot, so no purge would make room for them.
+        if !cx.common.space().room().takes_backlog(self.backlog.ungranted_bytes(cx.common)) && !cx.disk.has_lost_files()
+        {
             return rebuild::drop_tree(cx);
         }
         self.backlog.append_all(cx.common);
@@ -490,13 +492,11 @@ impl Following {
             LearnerAction::Send(packet) => self.uplink.send(&packet),
             LearnerAction::SendRun(run) => self.uplink.send_run(&run),
             LearnerAction::Append(proposals) => {
-                proposals.records().for_each(|(zxid, record)| self.backlog.push(zxid, record));
+                proposals.records().for_each(|(zxid, record)| self.backlog.push(cx.common, zxid, record));
                 self.measure_proposed(cx.common, &proposals);
                 self.received_bytes += proposals.record_bytes() as u64;
                 self.pending.push(proposals);
-                if self.outgrows_volume(cx.common) {
-                    return Err(self.request_snapshot(cx, "the volume has too little room for the missed writes"));
-                }
+                self.leave_if_outgrown(cx)?;
             }
             LearnerAction::Commit(through) => self.apply_committed(cx, through)?,
             LearnerAction::ConfigurationSeen { text, is_awaited } => {
@@ -554,21 +554,24 @@ impl Following {
         Ok(())
     }
 
-    /// Whether the volume may fill up before this member can take its next snapshot. It takes none while it synchronizes,
-    /// or while its tree is ahead of its log. The leader's snapshot then needs less space, and frees all the old log.
-    fn outgrows_volume(&self, common: &Common) -> bool {
-        let view = common.pipeline().view();
-        let bytes = match self.phase {
-            // The records after a snapshot, or those of many interrupted attempts, could fill the volume for good.
-            Phase::Synchronizing { .. } if common.snapshots().is_last_chance(view, self.backlog.queued_bytes()) => {
-                return true;
-            }
-            Phase::Synchronizing { by: "SNAP" } => 0,
-            Phase::Synchronizing { .. } => self.received_bytes,
-            Phase::Serving { .. } if view.zxid() > common.log_end() => self.backlog.queued_bytes(),
-            Phase::Serving { .. } => 0,
-        };
-        bytes > BATCH_COST_MAX && !common.space().is_disk_full() && bytes > common.snapshots().room_bytes(view)
+    /// Whether this member is taking a snapshot, or could. It takes none while it synchronizes, and finishes none that is
+    /// ahead of its log.
+    pub(crate) fn can_snapshot(&self, common: &Common) -> bool {
+        let zxid = common.snapshots().running().or(self.is_serving().then(|| common.pipeline().view().zxid()));
+        zxid.is_some_and(|zxid| zxid <= common.log_end() || self.backlog.ungranted_bytes(common) == 0)
+    }
+
+    /// Asks for the leader's snapshot if the volume has no room for the records that this member must log before it can
+    /// take one of its own.
+    pub(crate) fn leave_if_outgrown(&self, cx: &mut Context<'_>) -> Step {
+        let (space, ungranted) = (cx.common.space(), self.backlog.ungranted_bytes(cx.common));
+        // On a full disk, the records that are logged already are no reason to leave.
+        let is_exact = self.is_serving() || space.is_disk_full();
+        let missed = if is_exact { ungranted } else { self.received_bytes };
+        if space.room().prefers_snapshot(missed) && !self.can_snapshot(cx.common) && cx.disk.is_idle() {
+            return Err(self.request_snapshot(cx, "the volume has too little room for the missed writes"));
+        }
+        Ok(())
     }
 
     /// An Apache observer master answers from its own data, which may lag behind this observer's. That proves nothing.
@@ -752,7 +755,7 @@ impl Following {
 
 /// What the leader needs to know of this member's volume. See [`Learner::report_room`].
 fn disk_room(common: &Common) -> u64 {
-    match common.space().record_room().max(USUAL_RECORD_LEN as u64) {
+    match common.space().record_room() {
         _ if common.space().is_disk_full() => 0,
         bytes if bytes < common.pipeline().record_len_max() as u64 => bytes,
         _ => u64::MAX,

@@ -2,8 +2,10 @@
 
 use super::*;
 use crate::replica::MemoryReport;
+use crate::replica::member::abstention::Reason;
 use crate::replica::member::context::StepDown;
 use crate::replica::member::transitions;
+use crate::storage::engine::Room;
 
 impl World {
     /// Fills a server's disk, leaving only enough log space for a few session records.
@@ -70,17 +72,17 @@ fn a_member_stops_abstaining_when_disk_space_is_freed() {
     assert_eq!(world.serving_states()[1..], [ServingState::Leading, ServingState::Following]);
 }
 
-/// A member sits out elections after it had no disk space to install the leader's snapshot. It then reopens its log,
-/// and the log reports free space without having tried to allocate any. The member must ignore that report.
+/// After a failed installation, the log may have space although a snapshot has none.
 #[test]
-fn a_member_without_space_for_a_snapshot_abstains_even_if_its_log_reports_space() {
+fn a_member_without_space_for_a_snapshot_abstains_until_one_fits() {
     let mut world = led();
-    world.fill(1);
     let (role, mut cx) = split(world.servers.get_mut(&1).unwrap());
-    cx.abstain();
+    cx.abstention.begin(Reason::no_room_for_snapshot(cx.common), cx.now(), cx.options);
     transitions::step_down(role, &mut cx, StepDown::because("no disk space for the leader's snapshot"));
-    cx.abstention.end_if_due(cx.now(), false);
-    assert!(cx.abstention.until().is_some());
+    for (snapshot_room, abstains) in [(cx.common.estimated_snapshot_len(), true), (8 << 20, false)] {
+        cx.abstention.end_if_due(cx.now(), false, &Room { snapshot_room, ..Room::UNLIMITED });
+        assert_eq!(cx.abstention.until().is_some(), abstains);
+    }
 }
 
 #[test]

@@ -99,7 +99,7 @@ fn a_member_keeps_as_much_log_as_its_snapshot_is_long_until_the_disk_is_full() {
         rig.settle();
         assert_eq!(read(&rig.disk, 350, 600).is_ok(), keeps_log_for_learners);
         read(&rig.disk, 0, 600).expect_err("a snapshot is shorter than the whole log");
-        rig.core.purge_kept();
+        rig.core.give_up(volume::GiveUp::LogForOthers(u64::MAX));
         rig.settle();
         read(&rig.disk, 350, 600).expect_err("the space is needed");
     }

@@ -34,10 +34,12 @@ fn log_that_is_kept_for_others_counts_as_room_and_goes_before_the_disk_is_full()
         let mut rig = rig_with(options());
         rig.core.handle(keep);
         (0..60).for_each(|_| go_on(&mut rig));
-        let is_trouble = |it: &&Report| matches!(it, Report::Space { full: true, .. } | Report::SnapshotFailed { .. });
+        let is_trouble = |it: &&Report| {
+            matches!(it, Report::Room(Room { state: RoomState::Full, .. }) | Report::SnapshotFailed { .. })
+        };
         assert_eq!(rig.reports.iter().find(is_trouble), None);
         assert!(rig.disk.used() > CAPACITY * 3 / 4, "only {} bytes are kept", rig.disk.used());
-        assert!(room(&rig).bytes > CAPACITY * 3 / 4, "{:?}", room(&rig));
+        assert!(room(&rig).snapshot_room > CAPACITY * 3 / 4, "{:?}", room(&rig));
     }
 }
 
@@ -45,7 +47,7 @@ fn log_that_is_kept_for_others_counts_as_room_and_goes_before_the_disk_is_full()
 fn a_volume_that_filled_without_purging_is_freed_once_purging_is_on() {
     let mut rig = rig_with(Options { snapshots_retained: 0, ..options() });
     (0..10).for_each(|_| go_on(&mut rig));
-    assert_eq!((room(&rig).snapshots_retained, rig.core.snapshots().len()), (0, 10));
+    assert_eq!((room(&rig).snapshot_len, rig.core.snapshots().len()), (None, 10));
     let (disk, used) = (rig.disk.restart(), rig.disk.used());
     disk.set_capacity(Some(used));
     let mut rig = Rig::over(disk, options());
@@ -66,12 +68,19 @@ fn a_disk_does_not_count_as_full_while_a_purge_makes_room() {
         rig.settle();
     }
     assert!(rig.disk.history().iter().any(|line| line.contains(".purged")));
-    assert!(!rig.reports.iter().any(|report| matches!(report, Report::Space { full: true, .. })));
+    assert!(!rig.reports.iter().any(|report| matches!(report, Report::Room(Room { state: RoomState::Full, .. }))));
     assert_eq!(rig.durable(), rig.next - 1);
 }
 
+/// Another program takes all free space, and goes on taking what the log core frees.
+fn squeeze(rig: &mut Rig) {
+    rig.disk.set_capacity(Some(0));
+    rig.core.handle(Command::Tick);
+    rig.settle();
+}
+
 #[test]
-fn a_purge_to_the_newest_snapshot_keeps_the_log_after_it_and_respects_that_purging_is_off() {
+fn older_snapshots_give_way_to_the_newest_and_its_log_unless_purging_is_off() {
     for (snapshots_retained, left) in [(3, 1), (0, 3)] {
         let mut rig = rig_with(Options { snapshots_retained, ..options() });
         (0..3).for_each(|_| go_on(&mut rig));
@@ -81,23 +90,34 @@ fn a_purge_to_the_newest_snapshot_keeps_the_log_after_it_and_respects_that_purgi
             rig.settle();
         }
         let used = rig.disk.used();
-        rig.core.handle(Command::PurgeToNewest);
-        rig.settle();
+        (0..2).for_each(|_| squeeze(&mut rig));
         assert_eq!((rig.core.snapshots().len(), rig.core.snapshots().last()), (left, Some(&newest)));
-        rig.core.handle(Command::PurgeToNewest);
-        rig.settle();
-        let reported = rig.reports.iter().filter(|report| **report == Report::PurgingToNewest { zxid: newest }).count();
-        assert_eq!(reported, usize::from(left == 1), "only a purge that takes snapshots is reported");
+        assert_eq!(rig.reports.iter().filter(|report| matches!(report, Report::GivingUp { .. })).count(), 3 - left);
         assert_eq!(rig.disk.used() < used * 2 / 3, left == 1, "{} of {used} bytes are left", rig.disk.used());
         assert_eq!(rig.records(newest), (newest.0 + 1..rig.next).collect::<Vec<_>>());
     }
 }
 
 #[test]
-fn a_purge_outlasts_a_reload() {
-    let mut rig = rig_with(options());
+fn no_snapshot_gives_way_to_one_that_is_damaged() {
+    let mut rig = rig_with(Options { snapshots_retained: 3, ..options() });
     (0..3).for_each(|_| go_on(&mut rig));
-    for command in [Command::PurgeToNewest, Command::Unload, Command::Truncate { to: Zxid::MAX }] {
+    let [oldest, older, newest] = rig.core.snapshots().try_into().expect("three snapshots");
+    rig.disk.rot(&snapshot_name(newest), BLOCK_LEN + 100, 1);
+    squeeze(&mut rig);
+    assert!(rig.reports.iter().any(|report| matches!(report, Report::Scrub(ScrubEvent::Damaged { .. }))));
+    assert_eq!(rig.core.snapshots()[..2], [oldest, older]);
+    assert_eq!(rig.records(oldest), (oldest.0 + 1..rig.next).collect::<Vec<_>>());
+}
+
+#[test]
+fn a_purge_outlasts_a_reload() {
+    let mut rig = rig_with(Options { snapshots_retained: 0, ..options() });
+    (0..3).for_each(|_| go_on(&mut rig));
+    let mut rig = Rig::over(rig.disk.restart(), Options { snapshots_retained: 1, ..options() });
+    rig.settle();
+    rig.disk.set_capacity(Some(rig.disk.used()));
+    for command in [Command::Tick, Command::Unload, Command::Truncate { to: Zxid::MAX }] {
         rig.core.handle(command);
     }
     // A server drops the core as soon as it has reported.

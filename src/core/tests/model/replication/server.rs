@@ -13,7 +13,7 @@ use zoo_core::replica::event::{Action, Event, Now, Options, Reloaded};
 use zoo_core::replica::message::{Connect, ConnectionId, ShardBatch, ShardItem, ToShard, Write};
 use zoo_core::replica::{EnsembleOptions, Epochs, Replica};
 use zoo_core::session::{Sessions, first_id};
-use zoo_core::storage::engine::{Command, Report};
+use zoo_core::storage::engine::{Command, Report, Room};
 use zoo_core::time::{Instant, WallTime};
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::error_code::ErrorCode;
@@ -270,7 +270,7 @@ impl Server {
                 events.extend([Event::Log(Report::Installed { zxid }), unlimited_space()]);
             }
             Command::Measure(after) => events.push_back(Event::Log(Report::Measured { after, bytes: None })),
-            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::PurgeToNewest => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::Estimate(_) => {}
             Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
@@ -278,5 +278,5 @@ impl Server {
 }
 
 const fn unlimited_space() -> Event {
-    Event::Log(Report::Space { admit_through: u64::MAX / 2, full: false })
+    Event::Log(Report::Room(Room { admit_through: u64::MAX / 2, ..Room::UNLIMITED }))
 }

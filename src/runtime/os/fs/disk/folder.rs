@@ -246,7 +246,8 @@ pub(super) fn write_in_place(file: &File) {
 
 /// Bytes available to unprivileged users on the folder's file system; `u64::MAX` if unknown.
 pub(super) fn free_bytes(folder: &File) -> u64 {
-    disk_space_of(folder).map_or(u64::MAX, |(free, _)| free)
+    // A file system without `statfs`, such as some with FUSE, shows a size of 0.
+    disk_space_of(folder).ok().filter(|&(_, size)| size > 0).map_or(u64::MAX, |(free, _)| free)
 }
 
 /// Reserves `len` bytes that read as zeros.
