@@ -1,8 +1,7 @@
 //! In a quarter of the runs, every server archives into one store, which is away from time to time. At the end, the
 //! archive must equal the ledger.
 //!
-//! The archivers only observe: they hold no segments and get no snapshot before the end. So they leave many gaps, and a run
-//! is the same with and without them.
+//! The archivers get no snapshot before the end, and hold files only on a small volume. So they leave many gaps.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use zoo_core::ids::{HistoryId, Zxid};
 use zoo_core::storage::archive::{
     self, ArchiveError, Archiver, Committed, MemoryStore, Mode, Source, Target, Timeline,
 };
+use zoo_core::storage::engine::Hold;
 use zoo_core::storage::recovery;
 
 use crate::network::Life;
@@ -70,7 +70,7 @@ impl World {
         thread.committed = process.replica.committed().or_else(|| thread.committed.take());
         archive.lacks_ids |= self.plan.is_ensemble()
             && thread.committed.as_ref().is_some_and(|it| it.lineage.origin() == HistoryId::UNKNOWN);
-        if self.is_faulty && self.now < archive.away_until {
+        if self.is_faulty && (self.now < archive.away_until || self.plan.volume.is_some_and(|it| it.lacks_store)) {
             return;
         }
         let (mut log, mut snapshots) = (process.disk.clone(), process.disk.clone());
@@ -85,6 +85,12 @@ impl World {
             self.trace(|| format!("server {server} cannot archive: {error}"));
             self.check(if is_possible { Ok(()) } else { Err(format!("server {server} cannot archive: {error}")) });
         }
+    }
+
+    /// The files that a server on a small volume keeps for its archiver.
+    pub fn hold_for_archive(&self, server: usize) -> Option<Hold> {
+        let status = self.plan.volume.and(self.archive.as_ref())?.archivers.get(&server)?.archiver.status();
+        Some(Hold { after: status.needs_after(), bytes_max: u64::MAX, snapshot: status.needs_snapshot })
     }
 
     /// Waits until the archive is complete, and compares it with the ledger. The servers must agree and be quiet.

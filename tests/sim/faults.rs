@@ -166,6 +166,7 @@ impl World {
             Mend::OpenPort { server } if self.is_faulty => _ = self.network.closed_ports.remove(&server),
             Mend::Kill { server, life } if self.servers[server].life == life => self.crash(server, Crash::Kill),
             Mend::Repair { server } => self.repair(server),
+            Mend::Neighbor => self.move_neighbor(),
             Mend::Backup => self.back_up(),
             Mend::Discard { server } => self.discard_if_diverged(server),
             Mend::Away { server, long } if self.is_faulty => self.away(server, long),
@@ -317,6 +318,7 @@ impl World {
             own.is_kept_down = !is_healed;
             (own.disk_slowness, own.disk_hangs_until) = (1, 0);
             own.device.set_capacity(None);
+            own.left_by_neighbor = [u64::MAX; 2];
             own.device.fail_write(u64::MAX / 2);
             own.device.fail_sync(u64::MAX / 2);
             self.pause_until(server, self.now);

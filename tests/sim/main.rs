@@ -17,6 +17,8 @@
 //! The module [`run`] first checks safety under faults. It then heals a quorum, and checks that the servers make
 //! progress and all reach the same state. Some runs then leave a server [`sick`], and the others must go on.
 //!
+//! In half of the runs, the servers have a small [`volume`].
+//!
 //! Some runs also use production code from the server's I/O layer. That code handles the configuration files
 //! ([`folder`]), the [`addresses`] of peers, the reports of disks that hang ([`hangs`]), and back-pressure ([`probe`]).
 //! [`apache`] stands in for Apache's servers.
@@ -64,6 +66,7 @@ mod sabotage;
 mod scenarios;
 mod server;
 mod sick;
+mod volume;
 mod world;
 
 use std::io::Write;
@@ -124,6 +127,9 @@ fn seeds() {
             total.freed,
             total.reloads,
             total.log_diffs,
+            total.given_up,
+            total.refusing,
+            total.at_ceiling,
         ]);
         assert!(met.all(|times| times > 0) && total.elections > count, "{total:?}");
         assert!(total.undecided * 1000 <= total.linear, "{total:?}");
@@ -142,7 +148,7 @@ fn the_same_seed_gives_the_same_run() {
 /// A seed with which the checkers once detected `sabotage`. Trying it first saves the search.
 const fn known_seed(sabotage: Sabotage) -> u64 {
     match sabotage {
-        Sabotage::UnsavedConfiguration => 3,
+        Sabotage::UnsavedConfiguration => 2,
         Sabotage::VoteOfTheWiped => 6,
         _ => 0,
     }

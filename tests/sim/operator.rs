@@ -74,7 +74,7 @@ impl World {
 
     /// Runs another ensemble of the same size through `terms` leaders, and returns its volumes.
     pub fn foreign_volumes(&mut self, terms: u64) -> Vec<Volume> {
-        let plan = Plan::calm(self.plan.participants, self.plan.observers);
+        let plan = Plan { volume: self.plan.volume, ..Plan::calm(self.plan.participants, self.plan.observers) };
         let mut other = Self::new(Plan { seed: self.random.next_u64(), segment_len: self.plan.segment_len, ..plan });
         for _ in 0..terms {
             other.run_until(WIPED_FOR, |other| other.leader().is_some());
@@ -83,6 +83,7 @@ impl World {
             other.leader().into_iter().for_each(|leader| other.crash(leader, Crash::Kill));
         }
         self.check(other.violation.take().map_or(Ok(()), |violation| Err(format!("another ensemble: {violation}"))));
+        self.snapshot_len = self.snapshot_len.max(other.snapshot_len);
         self.ledger.note_foreign(&other.ledger);
         other.volumes()
     }

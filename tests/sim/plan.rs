@@ -6,6 +6,7 @@ use zoo_core::ids::Zxid;
 
 use crate::cuts::old_version;
 use crate::random::Random;
+use crate::volume::VolumePlan;
 
 /// A deliberate bug in the servers or their environment, to show that the checkers detect it.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -361,8 +362,12 @@ pub struct Plan {
     /// The operator's interventions. Another fault phase follows each of them.
     pub interventions: Vec<Intervention>,
     pub backlog: Option<Backlog>,
-    /// The memory limit of each server until the faults end, in bytes. Only the tree's quota follows from it.
+    /// The memory limit of each server until the faults end, in bytes.
     pub memory_limit: Option<u64>,
+    /// Whether a server uses a changing part of that limit beside its tree.
+    pub has_memory_pressure: bool,
+    /// `None` if the disks have no limit.
+    pub volume: Option<VolumePlan>,
     /// Clients reconfigure the ensemble: servers leave and join, with a vote or without.
     pub reconfigures: bool,
     /// If set to n, a server's configuration files are unwritable in one of every n time periods, on average.
@@ -448,6 +453,8 @@ impl Plan {
             interventions: Vec::new(),
             backlog: None,
             memory_limit: None,
+            has_memory_pressure: false,
+            volume: None,
             reconfigures: false,
             files_unwritable_one_in: None,
             cuts_reconfigurations: false,
@@ -571,6 +578,7 @@ impl Plan {
         plan.choose_failover();
         if sabotage.is_none() {
             plan.add_rare_faults();
+            plan.choose_volume();
         }
         plan
     }
@@ -651,6 +659,16 @@ impl Plan {
         self.probe = [Probe::ReadsSlowly, Probe::SendsFirst, Probe::MissesClose].get(random.index(12)).copied();
         self.stops_at_promotion = self.cuts_reconfigurations && !self.grows_from_one && random.one_in(2);
         self.memory_limit = random.one_in(8).then(|| random.between(8_000, 24_000));
+        self.has_memory_pressure = random.one_in(2);
+    }
+
+    fn choose_volume(&mut self) {
+        let mut random = Random::new(self.seed ^ 0x701e);
+        self.volume = random.one_in(2).then(|| VolumePlan::choose(&mut random));
+        if self.volume.is_some() && self.wipes.is_empty() && !random.one_in(3) {
+            // As with a server's defaults, only the volume calls for snapshots, and one segment could fill it.
+            (self.snapshot_txns_max, self.segment_len) = (100_000, 1 << 20);
+        }
     }
 
     /// A tick in microseconds.

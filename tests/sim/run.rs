@@ -179,6 +179,7 @@ fn heal_all(world: &mut World) {
     admit_removed_servers(world);
     must_join(world);
     must_agree(world);
+    must_use_volumes(world);
     if let Some(sickness) = world.plan.lasting.filter(|_| world.violation.is_none()) {
         world.outlast(sickness);
         world.heal(&all);
@@ -198,6 +199,20 @@ fn heal_all(world: &mut World) {
     world.probe();
     world.judge_clients();
     world.check(apache::join_leader(world));
+}
+
+/// Checks that no volume stays full. Some runs then fill the volumes of some servers.
+fn must_use_volumes(world: &mut World) {
+    let Some(volume) = world.plan.volume.filter(|_| world.violation.is_none()) else { return };
+    world.must_have_room();
+    // A file system that copies on write has no reserved space for sessions. With forced snapshots, each new leader needs space.
+    if volume.ends_full && !world.plan.copies_on_write && !world.plan.force_snapshot_sync && world.violation.is_none() {
+        let full: Vec<_> = (0..world.servers.len()).filter(|_| !world.random.one_in(3)).collect();
+        world.must_serve_while_full(&full);
+        admit_removed_servers(world);
+        must_agree(world);
+        world.must_have_room();
+    }
 }
 
 /// Whether a reconfiguration keeps `servers` from making progress on their own. A client may have requested the

@@ -7,6 +7,7 @@ mod memory;
 mod preferred;
 mod sessions;
 mod sick;
+mod volume;
 
 use zoo_core::ids::{Epoch, Zxid};
 use zoo_core::replica::Transfer;

@@ -23,7 +23,7 @@ use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{MemoryReport, Replica, USUAL_RECORD_LEN};
+use zoo_core::replica::{MemoryReport, Replica, USUAL_RECORD_LEN, ceiling};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
 use zoo_core::storage::StorageError;
@@ -117,6 +117,8 @@ pub struct Server {
     pub is_kept_down: bool,
     /// The factor by which its disk is slowed down.
     pub disk_slowness: u64,
+    /// The most that its files can take on each of its volumes, because of a neighbor.
+    pub left_by_neighbor: [u64; 2],
     /// No disk operation completes before this time.
     pub disk_hangs_until: u64,
     /// The configurations in this server's files: the committed one, and a newer proposed one. `None` until the
@@ -148,6 +150,7 @@ impl Server {
             is_discard_due: false,
             is_kept_down: false,
             disk_slowness: 1,
+            left_by_neighbor: [u64::MAX; 2],
             disk_hangs_until: 0,
             configurations: None,
             folder: None,
@@ -321,6 +324,7 @@ impl World {
 
     /// Writes the initial content of one server's disk. `epoch` is `None` if that server ran standalone before.
     fn write_past(&mut self, server: usize, records: &[(Zxid, Vec<u8>)], epoch: Option<Epoch>) {
+        self.fit_volume(server);
         let mut disk = self.servers[server].device.clone();
         let empty = recovery::recover(&mut disk, &self.recovery_options(), &mut |_| {}).expect("an empty disk");
         let mut core = LogCore::open(&mut disk, self.storage_options(), &empty.log, 1).expect("a healthy disk");
@@ -361,6 +365,7 @@ impl World {
         let life = own.life;
         own.device.set_copies_on_write(self.plan.copies_on_write);
         let mut disk = own.device.clone();
+        self.fit_volume(server);
         let loaded = self.load_files(server);
         match self.recover(server, &mut disk) {
             Ok((core, replica)) => {
@@ -659,6 +664,7 @@ impl World {
     pub fn tick(&mut self, server: usize) {
         let life = self.servers[server].life;
         self.watch_disk(server, Hangs::check_stall);
+        self.fit_volume(server);
         let Some(process) = self.process(server) else { return };
         if !process.is_replica_due {
             process.is_replica_due = true;
@@ -686,14 +692,25 @@ impl World {
         self.at(period, Due::ShardTick { server, life });
     }
 
+    /// The tree takes what it counts. Under pressure, the rest of the process takes up to the whole limit.
+    fn measure_memory(&self, server: usize) -> Option<MemoryReport> {
+        let limit = self.plan.memory_limit.map(|limit| if self.is_faulty { limit } else { 1 << 30 })?;
+        let tree = self.servers[server].process.as_ref()?.replica.published_version().approximate_memory();
+        let rest = Random::new(self.plan.seed ^ (self.now / 1_000_000) << 24 ^ (server as u64) << 16).below(limit);
+        Some(MemoryReport {
+            used: tree + if self.plan.has_memory_pressure && self.is_faulty { rest } else { 0 },
+            limit,
+        })
+    }
+
     /// Lets the replica process its queued events, and performs the resulting actions.
     pub fn replica_turn(&mut self, server: usize) {
         let now = self.servers[server].clock.now(self.now);
-        let memory_limit = self.plan.memory_limit.map(|limit| if self.is_faulty { limit } else { 1 << 30 });
+        let (memory, hold) = (self.measure_memory(server), self.hold_for_archive(server));
         let Some(process) = self.process(server).filter(|process| process.shutdown.is_none()) else { return };
         process.is_replica_due = false;
-        if let Some(limit) = memory_limit {
-            process.replica.report_memory(now, MemoryReport { used: 0, limit });
+        if let Some(report) = memory {
+            process.replica.report_memory(now, report);
         }
         for event in std::mem::take(&mut process.inbox) {
             if self.step_towards_crash(server) {
@@ -711,6 +728,7 @@ impl World {
             process.next_log_tick = now.instant + LOG_TICK;
             if process.commands.is_empty() {
                 process.commands.push_back(LogWork::Core(Command::Tick));
+                process.commands.extend(hold.map(|hold| LogWork::Core(Command::Hold(hold))));
                 self.wake_log(server);
             }
         }
@@ -721,7 +739,8 @@ impl World {
         let is_defragmented = process.replica.defragment(step_bytes);
         process.replica.end_turn(now);
         process.shutdown = process.replica.has_stopped().then_some(true);
-        let is_at_quota = memory_limit.is_some() && process.replica.condition().is_memory_low;
+        let is_at_quota = memory.is_some() && process.replica.condition().is_memory_low;
+        self.stats.at_ceiling += u64::from(memory.is_some_and(|it| it.used > ceiling(it.limit)));
         self.stats.at_quota += u64::from(is_at_quota);
         self.stats.defragmenting += u64::from(!is_defragmented);
         self.perform_actions(server);
@@ -1112,6 +1131,9 @@ impl World {
                     process.is_full = full;
                     process.was_limited |= room.snapshot_room < u64::MAX / 2;
                     self.ledger.may_refuse_writes |= full;
+                    if self.plan.volume.is_some() {
+                        self.trace(|| format!("server {server} has {room:?}"));
+                    }
                 }
                 Report::SnapshotDone(done) => {
                     process.logged_since_snapshot = 0;
@@ -1127,7 +1149,8 @@ impl World {
                 // Simulated trees are so small that a snapshot would nearly always be shorter than the log.
                 Report::Measured { ref mut bytes, .. } => *bytes = bytes.map(|bytes| bytes >> (self.plan.seed % 4 * 4)),
                 // These only cause log messages.
-                Report::Purged { .. } | Report::GivingUp { .. } | Report::Kept { .. } => continue,
+                Report::Purged { .. } | Report::Kept { .. } => continue,
+                Report::GivingUp { .. } => self.stats.given_up += 1,
                 Report::Truncated { through } => {
                     let is_unloaded = process.core_mut().is_unloaded();
                     let truncated = self.ledger.disk_states[server].truncate(through);

@@ -127,6 +127,8 @@ pub enum Mend {
     EmptyDisk {
         server: usize,
     },
+    /// A neighbor takes or frees disk space.
+    Neighbor,
     /// The operator repairs a server that has set damaged files aside, unless it has caught up.
     Repair {
         server: usize,
@@ -251,6 +253,11 @@ pub struct Stats {
     pub defragmenting: u64,
     /// The turns in which a replica's tree was at its memory quota.
     pub at_quota: u64,
+    /// The turns in which a server's memory was above its ceiling.
+    pub at_ceiling: u64,
+    /// The retained snapshots that servers have given up, and the times that neighbors made them refuse writes.
+    pub given_up: u64,
+    pub refusing: u64,
     /// The sessions that had to end in time because their clients died.
     pub dead_clients: u64,
     /// Configurations that took effect, excluding the first.
@@ -314,6 +321,9 @@ impl Stats {
         self.kept_trees += other.kept_trees;
         self.defragmenting += other.defragmenting;
         self.at_quota += other.at_quota;
+        self.at_ceiling += other.at_ceiling;
+        self.given_up += other.given_up;
+        self.refusing += other.refusing;
         self.dead_clients += other.dead_clients;
         self.reconfigured += other.reconfigured;
         self.joiners_restarted += other.joiners_restarted;
@@ -356,6 +366,8 @@ pub struct World {
     /// The operator's backups. Each has one volume per server.
     pub backups: Vec<Vec<Volume>>,
     pub archive: Option<Archive>,
+    /// About how long a snapshot of the largest tree so far is.
+    pub snapshot_len: u64,
 }
 
 /// The maximum number of events at one instant of simulated time. More events than this mean that some timer is always
@@ -396,6 +408,7 @@ impl World {
             leaders: BTreeMap::new(),
             backups: Vec::new(),
             archive: Archive::of(plan.seed),
+            snapshot_len: 16 << 10,
             cuts: Random::new(plan.seed ^ 0xc075),
             random,
             plan,
@@ -423,6 +436,9 @@ impl World {
         }
         let first = world.random.below(2 * world.plan.fault_every);
         world.at(first, Due::Fault);
+        if world.plan.volume.is_some_and(|volume| volume.has_neighbor) {
+            world.at(first, Due::Mend(Mend::Neighbor));
+        }
         world
     }
 
@@ -725,6 +741,7 @@ impl World {
             replaces_members: self.plan.cuts_reconfigurations,
             watches_catch_up: crate::mirror::is_promised(&self.plan),
             has_long_names: self.plan.has_long_names,
+            has_long_values: self.plan.volume.is_some_and(|volume| volume.has_long_values),
             trace: self.plan.trace,
         };
         act(&mut self.clients[client], &mut cx)

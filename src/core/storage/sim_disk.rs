@@ -23,6 +23,7 @@ use super::disk::{
     BLOCK_LEN, Birth, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
     UNDER_WAY_MAX,
 };
+use super::placement::is_beside_snapshots;
 use crate::random::{Random, spread};
 
 /// A simulated device with one directory.
@@ -54,6 +55,28 @@ impl Drop for SimDisk {
             }
         }
     }
+}
+
+/// The sizes of the volumes that hold a disk's files, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Volumes {
+    /// The volume of the log, and of all files unless there is a second one.
+    pub log: u64,
+    /// The second volume, for the snapshots and the files beside them.
+    pub snapshots: Option<u64>,
+    /// What the file system says of their free space.
+    pub shown: Shown,
+}
+
+/// What a file system says of its free space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Shown {
+    /// What is free.
+    Truth,
+    /// Far more, because the limit is a quota.
+    Plenty,
+    /// That it does not know.
+    Nothing,
 }
 
 /// An operation that was submitted.
@@ -106,6 +129,7 @@ struct Device {
     history: Vec<(&'static str, String, u64)>,
     cut_after: Option<u64>,
     capacity: Option<u64>,
+    volumes: Option<Volumes>,
     /// Whether overwriting existing data needs free space, as on a copy-on-write file system.
     copies_on_write: bool,
     /// Whether renames fail for lack of space.
@@ -297,6 +321,16 @@ impl SimDisk {
         self.device().capacity = capacity;
     }
 
+    /// Puts the files on these volumes. The capacity applies besides.
+    pub fn set_volumes(&self, volumes: Volumes) {
+        self.device().volumes = Some(volumes);
+    }
+
+    /// Total bytes of the files on the volume of the log, and on the second one.
+    pub fn used_by_volume(&self) -> [u64; 2] {
+        [false, true].map(|is_second| self.device().used_on(is_second))
+    }
+
     /// Sets whether overwriting needs free space, as on btrfs. If so, an overwrite that runs out of space may leave
     /// partial data.
     pub fn set_copies_on_write(&self, copies_on_write: bool) {
@@ -404,6 +438,29 @@ impl Device {
 
     fn used(&self) -> u64 {
         self.names.values().map(|inode| self.inodes[inode].bytes.len() as u64).sum()
+    }
+
+    fn is_on_second_volume(&self, name: &str) -> bool {
+        self.volumes.is_some_and(|volumes| volumes.snapshots.is_some()) && is_beside_snapshots(name)
+    }
+
+    fn used_on(&self, is_second: bool) -> u64 {
+        let files = self.names.iter().filter(|(name, _)| self.is_on_second_volume(name) == is_second);
+        files.map(|(_, inode)| self.inodes[inode].bytes.len() as u64).sum()
+    }
+
+    fn free_on(&self, is_second: bool) -> u64 {
+        let size = self.volumes.and_then(|volumes| if is_second { volumes.snapshots } else { Some(volumes.log) });
+        let of_volume = size.map(|size| size.saturating_sub(self.used_on(is_second)));
+        of_volume.into_iter().chain(self.capacity.map(|all| all.saturating_sub(self.used()))).min().unwrap_or(u64::MAX)
+    }
+
+    fn shown_on(&self, is_second: bool) -> u64 {
+        match self.volumes.map_or(Shown::Truth, |volumes| volumes.shown) {
+            Shown::Truth => self.free_on(is_second),
+            Shown::Plenty => 1 << 40,
+            Shown::Nothing => u64::MAX,
+        }
     }
 
     fn is_cut(&self) -> bool {
@@ -517,7 +574,7 @@ impl Device {
                 let growth = (*offset + block.len() as u64).saturating_sub(len);
                 let copied = self.copies_on_write && self.inodes[&inode].is_written(*offset as usize, block.len());
                 let needed = if copied { block.len() as u64 } else { growth };
-                if needed > 0 && self.capacity.is_some_and(|capacity| self.used() + needed > capacity) {
+                if needed > self.free_on(self.is_on_second_volume(&name)) {
                     if growth == 0 {
                         let sectors = self.random.index(block.len() / SECTOR_LEN);
                         let written = &block.bytes()[..sectors * SECTOR_LEN];
@@ -568,7 +625,9 @@ impl Disk for SimDisk {
         if device.names.contains_key(name) {
             return Err(failed("create", name, 0, "it exists"));
         }
-        if device.capacity.is_some_and(|capacity| device.used() + len > capacity) {
+        if len > device.free_on(device.is_on_second_volume(name))
+            || device.capacity.is_some_and(|all| device.used() > all)
+        {
             return Err(DiskError::Full { file: name.to_owned() });
         }
         let inode = device.next_inode;
@@ -586,8 +645,12 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&mut self) -> u64 {
+        self.device().shown_on(false)
+    }
+
+    fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
         let device = self.device();
-        device.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(device.used()))
+        device.volumes?.snapshots.map(|_| device.shown_on(true))
     }
 
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {

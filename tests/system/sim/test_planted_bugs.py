@@ -16,6 +16,8 @@ SEEDS = 2000
 
 LEADING = "replica/member/leading/state.rs"
 FORWARDING, KEPT = "replica/member/forwarding.rs", "replica/member/kept.rs"
+VOLUME = "storage/engine/volume.rs"
+STAYS_FULL = "(stays full|no progress|do not come to one state)"
 
 # The test that must fail, a part of its complaint, and the edits: a file in src/core, the right code, and the wrong code.
 # The sabotages in plan.rs cover the other rules for kept connections: a doubled resend, and a silent catch-up.
@@ -95,6 +97,22 @@ BUGS = {
         "a_replaced_leader_answers",
         "is not answered",
         [("replica/member/leading/unanswered.rs", "forwarding.push_own(&bodies, write);", "")],
+    ),
+    "no file is given up": ("seeds", STAYS_FULL, [(VOLUME, "is_next.then_some(step)", "(is_next && false).then_some(step)")]),
+    "the room causes no snapshot": (
+        "seeds",
+        STAYS_FULL,
+        [(VOLUME, "wants_snapshot: frees_log", "wants_snapshot: false"), (VOLUME, "interval: if can_snapshot", "interval: if false")],
+    ),
+    "a full disk waits for a snapshot that does not fit": (
+        "seeds",
+        "no new session is served",
+        [(VOLUME, "            RoomState::Full\n", "RoomState::AwaitsSnapshot\n")],
+    ),
+    "an error for lack of space is no measurement": (
+        "seeds",
+        STAYS_FULL,
+        [("storage/engine/room.rs", "if shown < len {", "if true {"), (VOLUME, "unproven: beside_segment", "unproven: 0_u64")],
     ),
 }
 
