@@ -11,6 +11,7 @@ const CRATES: [&str; 3] = ["core", "runtime", "tools"];
 const LAYERS: &[(&str, u8)] = &[
     ("count", 0),
     ("ids", 0),
+    ("memory_plan", 0),
     ("random", 0),
     ("text", 0),
     ("time", 0),

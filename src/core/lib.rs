@@ -10,6 +10,7 @@ pub mod election;
 pub mod ids;
 pub mod latency;
 pub mod lineage;
+pub mod memory_plan;
 pub mod metrics;
 pub mod pipeline;
 pub mod quorum;

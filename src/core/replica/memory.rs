@@ -9,27 +9,17 @@
 //! memory. The caller measures that on each tick, and as the log grows ([`CHECK_DIVISOR`]).
 //!
 //! A learner cannot reject committed writes, so it ignores both. If its free memory is almost used up
-//! ([`STEP_DOWN_DIVISOR`]) and its disk lags, it leaves the ensemble for a while. The other members continue without it.
+//! ([`MemoryPlan::learner_margin`]) and its disk lags, it leaves the ensemble for a while. The other members continue without it.
 
 use super::common::Common;
+use crate::memory_plan::MemoryPlan;
 use crate::tree::ZNODE_BYTES;
 
-/// The *reserve* is the memory limit divided by this number, but at most `RESERVE_BYTES_MAX`.
-const RESERVE_DIVISOR: u64 = 4;
-const RESERVE_BYTES_MAX: u64 = 1 << 30;
-/// A lagging learner leaves the ensemble when the free memory falls below `reserve / STEP_DOWN_DIVISOR`. It still applies the
-/// writes that are in flight then.
-const STEP_DOWN_DIVISOR: u64 = 4;
 /// Memory use is measured again when the log has gained the free memory divided by this number, within bounds. Each
 /// logged byte can take several in memory.
 const CHECK_DIVISOR: u64 = 16;
 const CHECK_BYTES_MIN: u64 = 1 << 20;
 const CHECK_BYTES_MAX: u64 = 16 << 20;
-
-/// The bytes of a memory `limit` on which responses and batches can count.
-pub(crate) fn reserve(limit: u64) -> u64 {
-    (limit / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX)
-}
 
 /// Whether a server with a memory `limit` could hold this many znodes, with `data_bytes` of paths and data. It is true
 /// for every tree that clients can build on such a server, whatever its quota.
@@ -39,12 +29,12 @@ pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
 
 /// The quota of a server with a memory `limit`, unless the operator has `configured` another one.
 pub fn quota(configured: Option<u64>, limit: u64) -> u64 {
-    configured.unwrap_or(limit / 2)
+    configured.unwrap_or(MemoryPlan::of(limit).quota)
 }
 
 /// The resident bytes above which a server with a memory `limit` is about to run out.
-pub const fn ceiling(limit: u64) -> u64 {
-    limit / 10 * 9
+pub fn ceiling(limit: u64) -> u64 {
+    MemoryPlan::of(limit).ceiling
 }
 
 /// A measurement of the process's memory, in bytes.
@@ -81,6 +71,6 @@ impl Memory {
         let pipeline = common.pipeline_mut();
         pipeline.set_memory_quota(quota(pipeline.options().memory_quota, limit));
         pipeline.set_headroom(usize::try_from(ceiling(limit).saturating_sub(used)).unwrap_or(usize::MAX));
-        free < reserve(limit) / STEP_DOWN_DIVISOR
+        free < MemoryPlan::of(limit).learner_margin
     }
 }

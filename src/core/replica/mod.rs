@@ -55,7 +55,6 @@ pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use member::EnsembleOptions;
-pub(crate) use memory::reserve;
 pub use memory::{MemoryReport, ceiling, could_hold, quota};
 pub use node::Replica;
 pub use session_end::{NotEnded, SessionEnd};

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering}
 use super::limits::rate::Limits;
 use super::limits::share::Totals;
 use crate::ids::Zxid;
-use crate::replica::reserve;
+use crate::memory_plan::MemoryPlan;
 use crate::time::Instant;
 
 /// See the module documentation.
@@ -74,7 +74,7 @@ impl Shared {
         let (left, half) =
             (free.saturating_add(self.buffered() as u64), |bytes| usize::try_from(bytes / 2).unwrap_or(usize::MAX));
         self.buffered_spare.store(half(left), Ordering::Relaxed);
-        self.buffered_max.store(half(left.max(reserve(limit))), Ordering::Relaxed);
+        self.buffered_max.store(half(left.max(MemoryPlan::of(limit).reserve)), Ordering::Relaxed);
     }
 
     pub(crate) const fn shards(&self) -> usize {

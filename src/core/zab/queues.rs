@@ -4,6 +4,8 @@
 //! limits, and may send far more. So a leader ends a link only if its queues also exceed the
 //! [headroom](crate::pipeline::Pipeline::headroom), and a learner only if its memory is nearly used up.
 
+use crate::memory_plan::MemoryPlan;
+
 /// The limits, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QueueLimits {
@@ -26,12 +28,13 @@ impl QueueLimits {
 
     /// The limits for a server with this much `memory`. The longest record must never end a link by itself.
     pub fn of(memory: usize, record_len_max: usize) -> Self {
-        let uncommitted = Self::MAX.uncommitted.min(memory / 32);
+        let plan = MemoryPlan::of(memory as u64);
+        let uncommitted = Self::MAX.uncommitted.min(plan.uncommitted as usize);
         Self {
-            history: Self::MAX.history.min(memory / 16),
+            history: Self::MAX.history.min(plan.history as usize),
             uncommitted,
             assured: uncommitted + BATCH_BYTES + record_len_max,
-            waiting: Self::MAX.waiting.min(memory / 12 + record_len_max),
+            waiting: Self::MAX.waiting.min(plan.waiting as usize + record_len_max),
         }
     }
 }

@@ -9,12 +9,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use thiserror::Error;
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::text::{is_plain, is_unsafe};
 
 use crate::os::process::memory::Usage;
-
-/// Listings may use the memory limit divided by this number, and at most half of the free memory.
-const MEMORY_PART: u64 = 8;
 
 /// A reservation of at most this size always succeeds, so that large listings cannot block monitoring. The limits on
 /// concurrent commands and on unsent responses bound the total of such listings.
@@ -50,7 +48,7 @@ pub(crate) struct Listings {
 impl Listings {
     /// Adapts the limit to the process's memory. Existing reservations stay valid.
     pub(crate) fn fit_into(&self, usage: Usage) {
-        let limit = (usage.limit / MEMORY_PART).min(usage.left() / 2);
+        let limit = MemoryPlan::of(usage.limit).listings.min(usage.left() / 2);
         self.limit.store(usize::try_from(limit).unwrap_or(usize::MAX), Ordering::Relaxed);
     }
 

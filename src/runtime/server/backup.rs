@@ -5,6 +5,7 @@ use std::io::{self, Seek, Write};
 use std::path::Path;
 
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::replica::ceiling;
 use zoo_core::storage::apache::export::write_restorable_snapshot;
 use zoo_core::time::WallTime;
@@ -146,7 +147,7 @@ struct WithinMemory<'a> {
 impl Write for WithinMemory<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let Usage { used, limit } = self.memory.usage();
-        if used > ceiling(limit).max(self.used_before + limit / 32) {
+        if used > ceiling(limit).max(self.used_before + MemoryPlan::of(limit).download) {
             let problem = "the data that clients have overwritten meanwhile fills the memory; try again when they write \
                            less, or free disk space in dataDir, or raise the memory limit";
             return Err(io::Error::new(io::ErrorKind::OutOfMemory, problem));

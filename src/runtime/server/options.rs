@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::ServerId;
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::pipeline;
 use zoo_core::quorum::{Configurations, Member, Membership};
 use zoo_core::replica::{self, LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
@@ -159,9 +160,10 @@ impl Options {
     /// Lowers the bounds that follow from the memory `limit`.
     pub(super) fn fit_into(&mut self, limit: u64) {
         let (limit, shard) = (usize::try_from(limit).unwrap_or(usize::MAX), &mut self.shard.core);
-        shard.buffered_bytes_max = shard.buffered_bytes_max.min(BUFFERED_BYTES.max(limit / 4));
-        shard.watch_bytes_max = shard.watch_bytes_max.min(limit / 4);
-        self.tree.recent_bytes_max = self.tree.recent_bytes_max.map(|bytes| bytes.min(limit / 64));
+        let plan = MemoryPlan::of(limit as u64);
+        shard.buffered_bytes_max = shard.buffered_bytes_max.min(plan.buffers as usize);
+        shard.watch_bytes_max = shard.watch_bytes_max.min(plan.watches as usize);
+        self.tree.recent_bytes_max = self.tree.recent_bytes_max.map(|bytes| bytes.min(plan.recent_changes as usize));
         if let Some(EnsembleOptions { replica, peers, .. }) = &mut self.ensemble {
             let queues = QueueLimits::of(limit, replica.packet_bytes_max);
             replica.zab.queues = queues;
@@ -335,9 +337,6 @@ impl PeerOptions {
 
 /// Apache's default for `fsync.warningthresholdms`.
 pub const SYNC_WARNING: Duration = Duration::from_secs(1);
-
-/// Buffers may use a quarter of the memory, or this much, as far as the memory is free.
-const BUFFERED_BYTES: usize = 1 << 30;
 
 /// Assignment of threads to cores. `None` leaves a thread unpinned.
 #[derive(Clone, Debug, PartialEq, Eq)]

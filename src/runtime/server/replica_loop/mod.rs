@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::metrics::Counter;
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::replica::{Event, MemoryReport, Now, Replica, SessionEnd};
@@ -283,7 +284,7 @@ impl EventLoop {
     fn measure_memory(&mut self, now: Now) {
         let mut usage = self.memory.usage();
         // The allocator keeps free pages for a while. They must not bring the server to its ceiling.
-        if usage.left() < usage.limit / 4 {
+        if usage.left() < MemoryPlan::of(usage.limit).release_margin {
             allocator::release();
             usage = self.memory.usage();
         }
