@@ -14,11 +14,15 @@
 use super::LogCore;
 use super::background::Background;
 use super::segments::Next;
-use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, Operation};
+use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 
 /// The most bytes that one write fills with zeros. The value is small because each write of zeros delays any frame
 /// that is written at the same time. With 1 MiB per write, pipelined client writes were 15 % slower.
 pub(super) const ZERO_SLICE_LEN: u64 = 256 << 10;
+
+/// The least. Many volumes cap their operations, and each write of zeros counts as one. With this length, the zeros add a
+/// twentieth to the operations of a lone writer.
+pub(super) const ZERO_SLICE_LEN_MIN: usize = 96 << 10;
 
 /// In the current segment, zero-filling starts this many bytes after the end of the log. New frames then do not have to
 /// wait for a write of zeros to the same blocks.
@@ -97,7 +101,8 @@ impl LogCore {
             self.submit_background(disk, file, Operation::Sync, background)?;
             return Ok(true);
         }
-        let len = (self.activity.slice_len(BLOCK_LEN..=ZERO_SLICE_LEN as usize) as u64).min(segment.len - start);
+        let len =
+            (self.activity.slice_len(ZERO_SLICE_LEN_MIN..=ZERO_SLICE_LEN as usize) as u64).min(segment.len - start);
         let mut block = self.zeroing.buffer.take().unwrap_or_else(|| BlockBuf::zeroed(len as usize));
         block.resize(len as usize);
         let background = Background::Zero { sequence, start, end: start + len };

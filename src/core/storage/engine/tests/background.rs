@@ -356,9 +356,10 @@ fn long_frames_are_written_only_once_even_between_short_ones() {
     assert_eq!(rig.core.segments.find_mut(3).map(|segment| segment.zeroed), Some(0));
 }
 
-/// A sync also waits for the zeros that were written before it. So short frames get short slices of zeros.
+/// A sync also waits for the zeros that were written before it. So short frames get short slices of zeros, but not so
+/// short that they add many operations.
 #[test]
-fn zero_filling_delays_a_lone_write_by_little() {
+fn zero_filling_costs_a_lone_write_little_time_and_few_operations() {
     let mut rig = Rig::new(Options { segment_len: 1 << 20, ..options() });
     rig.append(1);
     rig.settle();
@@ -372,10 +373,14 @@ fn zero_filling_delays_a_lone_write_by_little() {
             rig.disk.wait(!again, &mut done).expect("no fault");
             done.drain(..).for_each(|completion| rig.core.complete(completion));
             let before = std::mem::replace(&mut zeroed, rig.core.segments.find_mut(3).map_or(0, |next| next.zeroed));
-            assert!(zeroed - before <= 16 << 10, "a slice of {} bytes", zeroed - before);
+            assert!(zeroed - before <= zeroing::ZERO_SLICE_LEN_MIN as u64, "a slice of {} bytes", zeroed - before);
         }
     }
     assert_eq!(zeroed, 1 << 20, "the segment was ready in time");
+    let count = |what: String| rig.disk.history().iter().filter(|line| line.starts_with(&what)).count();
+    let (zeros, frames) =
+        (count(format!("write {}", segment_name(3))), count(format!("write-durable {}", segment_name(2))));
+    assert!(zeros * 20 <= frames, "{zeros} writes of zeros for {frames} frames");
 }
 
 /// The next start must replay the records that were logged while a snapshot was being written, so their number has a
