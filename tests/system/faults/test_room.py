@@ -19,6 +19,7 @@ from tests.system.lib.disks import fill
 from tests.system.lib.ensemble import SAMPLE_CONFIG
 from tests.system.lib.frames import Op, set_data_body
 from tests.system.lib.wait import wait_for
+from tests.system.lib.web import admin_keys, fetch
 
 pytestmark = pytest.mark.mounts
 
@@ -217,6 +218,20 @@ def test_writes_on_a_file_system_without_a_size(start_server, mount):
     overwrite(server, 200, 100_000)
     check_never_full(server)
     assert max(Path(file).stat().st_size for file in data_files(disk, "log.")) == 64 * MIB
+
+
+def test_members_with_full_disks_are_ready_for_the_chart(new_ensemble, mount):
+    """A pod that is not ready leaves its Services, and volumes of one size fill together."""
+    probe = re.search('"(/health/ready[^"]*)"', Path(ROOT, "src/deploy/helm/zoo-server/templates/statefulset.yaml").read_text())[1]
+    config = SAMPLE_CONFIG | {"autopurge.purgeInterval": 0}
+    ensemble = new_ensemble(config=config, folders={number: mount("tmpfs", 24) for number in (1, 2, 3)})
+    for member in ensemble.members.values():
+        member.keys |= admin_keys()
+    with Client(ensemble[ensemble.start()]) as client:
+        wait_for("a refusal", lambda: client.set("/", bytes(100_000)).err == SYSTEM_ERROR, every=0)
+    for member in ensemble.members.values():
+        wait_for("the state", lambda member=member: fetch(member, probe).json()["state"] == "disk_full")
+        assert fetch(member, probe).status == 200
 
 
 def test_an_archive_that_is_away_gives_way(start_server, mount, tmp_path):

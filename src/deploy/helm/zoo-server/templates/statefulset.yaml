@@ -118,7 +118,7 @@ spec:
             timeoutSeconds: 5
           # Memory fills on all members at once, and clients must still reach them to delete znodes.
           readinessProbe:
-            httpGet: {path: "/health/ready?allow=leader_only,memory_full", port: admin, scheme: {{ $scheme }}}
+            httpGet: {path: "/health/ready?allow=leader_only,memory_full,disk_full", port: admin, scheme: {{ $scheme }}}
             periodSeconds: 2
             timeoutSeconds: 2
           resources: {{- toYaml .Values.resources | nindent 12 }}
