@@ -113,8 +113,7 @@ packet_types! {
     /// Leader to a learner with [`Capabilities::KEEPER_WRITES`]: the zxid is 1 if all voters have that capability, and 0
     /// otherwise. Apache has no such packet.
     KEEPERWRITES = 104;
-    /// Follower to leader: the zxid is the length of the longest record that its volume can take, or 0 if that is full, or
-    /// -1 for no limit. Leader to learner: 0 if no quorum has disk space, or else -1. It is sent after each change, and
+    /// Follower to leader: a [`DiskRoom`]. Leader to learner: 0 if no quorum has disk space, or else -1. It is sent after each change, and
     /// needs [`Capabilities::TRANSFER`].
     DISKROOM = 105;
     /// Learner to leader: an operator wants to end the session whose id is the zxid. This type and the next need
@@ -180,6 +179,32 @@ impl QuorumPacket {
     /// The data, or an error if it is null.
     pub fn body(&self) -> Result<&Bytes, DecodeError> {
         self.data.as_ref().ok_or(DecodeError::UnexpectedEnd)
+    }
+}
+
+/// What a follower tells the leader of its volume, in bytes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct DiskRoom {
+    /// The longest record that the volume can take, or 0 if it is full. This is the packet's zxid.
+    pub record_len: u64,
+    /// The uncommitted records for which its log has space beside the sessions' reserve. This is the packet's data, if any.
+    pub window: u64,
+}
+
+impl DiskRoom {
+    /// The room of a follower that reports none.
+    pub const UNLIMITED: Self = Self { record_len: u64::MAX, window: u64::MAX };
+
+    /// Decodes a DISKROOM.
+    pub fn of(packet: &QuorumPacket) -> Self {
+        let window = packet.data.as_deref().and_then(|data| data.first_chunk()).copied();
+        Self { record_len: packet.zxid.0.cast_unsigned(), window: window.map_or(u64::MAX, u64::from_be_bytes) }
+    }
+
+    /// Encodes a DISKROOM.
+    pub fn packet(self) -> QuorumPacket {
+        let data = Bytes::copy_from_slice(&self.window.to_be_bytes());
+        QuorumPacket::with_data(PacketType::DISKROOM, Zxid(self.record_len.cast_signed()), data)
     }
 }
 

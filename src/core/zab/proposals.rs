@@ -128,6 +128,11 @@ impl ProposalWriter {
         self.open.is_none() && self.closed.is_empty()
     }
 
+    /// The bytes of their packets.
+    pub fn packet_bytes(&self) -> usize {
+        self.block.len() + self.closed.iter().map(|run| run.packets.len()).sum::<usize>()
+    }
+
     /// Takes all that was pushed, in order.
     pub fn take(&mut self) -> impl ExactSizeIterator<Item = Proposals> {
         self.close();

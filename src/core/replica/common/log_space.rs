@@ -51,9 +51,9 @@ impl LogSpace {
         self.consumed + cost <= self.room.admit_through
     }
 
-    /// The part of `cost` more bytes for which it does not.
-    pub(crate) const fn ungranted(&self, cost: u64) -> u64 {
-        cost.saturating_sub(self.room.admit_through.saturating_sub(self.consumed))
+    /// The guaranteed space that is left.
+    pub(crate) const fn granted(&self) -> u64 {
+        self.room.admit_through.saturating_sub(self.consumed)
     }
 
     /// The part of `len` bytes that must be guaranteed in advance, if the log never guarantees more than `usual`. The

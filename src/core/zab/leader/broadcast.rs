@@ -44,11 +44,15 @@ pub(super) struct Pings {
 }
 
 impl Leader {
-    /// Whether the leader is below [`OUTSTANDING_MAX`] and its limit in bytes. If not, the caller must hold new
+    /// Whether the leader is below [`OUTSTANDING_MAX`] and its limit in bytes, with `unproposed` more. If not, the caller must hold new
     /// requests back. It may still propose the transactions that it has already created.
-    pub fn has_space(&self) -> bool {
+    pub fn has_space(&self, unproposed: usize) -> bool {
         self.outstanding.len() + self.syncs.len() < OUTSTANDING_MAX
-            && self.outstanding.record_bytes() < self.options.settings.queues.uncommitted
+            && self.outstanding.record_bytes() + unproposed < self.uncommitted_max()
+    }
+
+    pub(super) fn uncommitted_max(&self) -> usize {
+        self.options.settings.queues.uncommitted.min(self.window)
     }
 
     /// The number of proposals that wait for a quorum.

@@ -21,13 +21,29 @@ impl Leader {
     }
 
     fn followers_with_space(&self) -> impl Iterator<Item = ServerId> {
+        self.links_with_space().map(|link| link.server)
+    }
+
+    fn links_with_space(&self) -> impl Iterator<Item = &Link> {
         let is_live = |link: &&Link| link.stage == Handshake::Serving && self.tick <= link.alive_until_tick;
-        self.links.values().filter(is_live).filter(|link| !link.observer && link.disk_room > 0).map(|link| link.server)
+        self.links.values().filter(is_live).filter(|link| !link.observer && link.disk_room.record_len > 0)
+    }
+
+    /// Finds the largest window that a quorum has. Without such a quorum, the last one holds until writes are refused.
+    pub(super) fn update_window(&mut self) {
+        let has_quorum = |window: &u64| {
+            let followers = self.links_with_space().filter(|link| link.disk_room.window >= *window);
+            self.membership().contains_quorum(followers.map(|link| link.server).chain([self.options.my_id]))
+        };
+        let windows = self.links_with_space().map(|link| link.disk_room.window).chain([u64::MAX]);
+        if let Some(window) = windows.filter(has_quorum).max() {
+            self.window = window.try_into().unwrap_or(usize::MAX);
+        }
     }
 
     /// The length of the longest record that all followers with disk space can take.
     pub fn followers_room(&self) -> u64 {
-        let rooms = self.links.values().filter(|link| !link.observer).map(|link| link.disk_room);
+        let rooms = self.links.values().filter(|link| !link.observer).map(|link| link.disk_room.record_len);
         rooms.filter(|&bytes| bytes > 0).min().unwrap_or(u64::MAX)
     }
 
@@ -37,9 +53,13 @@ impl Leader {
         let is_full = if is_log_exhausted {
             !self.followers_form_quorum()
         } else {
-            self.links.values().any(|link| link.disk_room == 0 && !link.observer)
+            self.links.values().any(|link| link.disk_room.record_len == 0 && !link.observer)
                 && !self.membership().contains_quorum(self.followers_with_space().chain([self.options.my_id]))
         };
+        if is_full {
+            // Only sessions are left, and they have their reserve.
+            self.window = usize::MAX;
+        }
         for (id, link) in &mut self.links {
             if link.knows_of_full_disks != is_full && link.hears_of_transfers() {
                 link.knows_of_full_disks = is_full;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::time::Instant;
-use crate::wire::quorum::{PacketType, QuorumPacket, moved_to_bytes};
+use crate::wire::quorum::{DiskRoom, PacketType, QuorumPacket, moved_to_bytes};
 use crate::wire::session_key::KeyUse;
 use crate::zab::LEASE_REQUESTS_MAX;
 
@@ -80,7 +80,7 @@ pub(super) struct Link {
     /// When its last answer to CANVASS arrived.
     pub(super) canvassed: Instant,
     /// The content of the last DISKROOM from the learner, and of the last one to it.
-    pub(super) disk_room: u64,
+    pub(super) disk_room: DiskRoom,
     pub(super) knows_of_full_disks: bool,
     /// Whether the learner supports session password keys and has one in use, as reported in its handshake.
     pub(super) key: KeyUse,
@@ -148,7 +148,7 @@ impl Link {
             reports_saved: false,
             candidacy: Candidacy::Unsupported,
             canvassed: Instant(0),
-            disk_room: u64::MAX,
+            disk_room: DiskRoom::UNLIMITED,
             knows_of_full_disks: false,
             key: KeyUse::Unable,
             deferred_greeting: None,

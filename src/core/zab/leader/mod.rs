@@ -53,8 +53,8 @@ use crate::wire::acl::Identities;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
-    ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches, revalidated_password,
-    revalidated_to_bytes,
+    DiskRoom, ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches,
+    revalidated_password, revalidated_to_bytes,
 };
 
 /// Maximum number of learner connections (links). An ensemble has at most 255 members. Each may have two links, because
@@ -291,6 +291,8 @@ pub struct Leader {
     syncs: VecDeque<PendingSync>,
     /// The zxid of the uncommitted reconfiguration, if any. `options.configurations` has what it proposes.
     reconfiguration: Option<Zxid>,
+    /// The bytes of uncommitted records for which the logs of a quorum have space.
+    window: usize,
     /// Set while the leader ends its term on purpose.
     ending: Option<Ending>,
     pings: Pings,
@@ -337,6 +339,7 @@ impl Leader {
             acks_changed: false,
             syncs: VecDeque::new(),
             reconfiguration: None,
+            window: usize::MAX,
             ending: None,
             pings: Pings::default(),
             now,
@@ -483,7 +486,10 @@ impl Leader {
             }
             PacketType::SYNC => self.handle_saved_report(id),
             PacketType::CANVASS => link.note_candidacy(now, packet.zxid.0),
-            PacketType::DISKROOM => link.disk_room = packet.zxid.0.cast_unsigned(),
+            PacketType::DISKROOM => {
+                link.disk_room = DiskRoom::of(&packet);
+                self.update_window();
+            }
             PacketType::CLAIM => self.actions.push_back(LeaderAction::Claimed { by: link.server }),
             PacketType::ENDSESSION => self.act(LeaderAction::EndSession(SessionId(packet.zxid.0))),
             PacketType::EVICT => self.act(LeaderAction::Evicted { link: id, session: SessionId(packet.zxid.0) }),
@@ -610,6 +616,7 @@ impl Leader {
         self.half = !self.half;
         if !self.half {
             self.tick += 1;
+            self.update_window();
             self.step_down_if_deserted();
             if self.is_handing_over() || self.phase == LeaderPhase::Dead {
                 return;

@@ -1062,19 +1062,19 @@ fn a_leader_without_space_stays_and_regains_it_by_a_commit() {
     let mut leader = established();
     let big = Bytes::from(vec![0; QueueLimits::MAX.uncommitted / 4]);
     for counter in 1..=9 {
-        assert_eq!(leader.has_space(), counter <= 4);
+        assert_eq!(leader.has_space(0), counter <= 4);
         leader.propose(NOW, Proposals::one(zxid(5, counter), &big), true);
     }
     leader.durable(zxid(5, 6));
     feed(&mut leader, A, ack(zxid(5, 6)));
-    assert!(leader.has_space() && leader.phase() == LeaderPhase::Established);
+    assert!(leader.has_space(0) && leader.phase() == LeaderPhase::Established);
 }
 
 #[test]
 fn pending_syncs_take_space_and_close_no_link() {
     let mut leader = established();
     (0..=OUTSTANDING_MAX).for_each(|_| leader.sync_request(Some(A), START));
-    assert!(!leader.has_space() && leader.has_link(A));
+    assert!(!leader.has_space(0) && leader.has_link(A));
     (0..2).for_each(|_| _ = feed(&mut leader, A, packet(PacketType::PING, START)));
     assert_eq!(leader.pending_syncs(), 0);
 }

@@ -137,7 +137,7 @@ impl Leader {
         let is_backlogged = slowdown.resumes_at.since(self.now) + slowdown.time_for(self.outstanding.record_bytes())
             > DELAY_MAX
             || self.outstanding.len() >= OUTSTANDING_MAX / 2
-            || self.outstanding.record_bytes() >= self.options.settings.queues.uncommitted / 2;
+            || self.outstanding.record_bytes() >= self.uncommitted_max() / 2;
         usize::from(slowdown.resumes_at <= self.now || is_backlogged)
     }
 

@@ -10,8 +10,8 @@ use crate::wire::capabilities::Capabilities;
 use crate::wire::connect::Password;
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{
-    ForwardedRequest, PacketReader, PacketType, QuorumPacket, decode_moved, decode_revalidated, revalidate_to_bytes,
-    revalidate_with_password, touches_to_bytes,
+    DiskRoom, ForwardedRequest, PacketReader, PacketType, QuorumPacket, decode_moved, decode_revalidated,
+    revalidate_to_bytes, revalidate_with_password, touches_to_bytes,
 };
 use crate::zab::{Motive, Run, follows};
 
@@ -240,12 +240,11 @@ impl Learner {
         self.leader_has(Capabilities::TRANSFER)
     }
 
-    /// Tells the leader the length of the longest record that this server's volume can take, if that has changed: 0 if
-    /// the disk is full, and `u64::MAX` if it can take any. Call this only while serving.
-    pub fn report_room(&mut self, bytes: u64) {
-        if self.disk_room != bytes && self.supports_transfer() && self.can_send() {
-            self.disk_room = bytes;
-            self.send(QuorumPacket::new(PacketType::DISKROOM, Zxid(bytes.cast_signed())));
+    /// Tells the leader of the room on this server's volume, if that has changed. Call this only while serving.
+    pub fn report_room(&mut self, room: DiskRoom) {
+        if self.disk_room != room && self.supports_transfer() && self.can_send() {
+            self.disk_room = room;
+            self.send(room.packet());
         }
     }
 

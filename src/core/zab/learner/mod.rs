@@ -36,7 +36,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
-use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::quorum::{DiskRoom, PacketType, QuorumPacket};
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
 use crate::zab::QueueLimits;
@@ -223,7 +223,7 @@ pub struct Learner {
     /// The content of the leader's last KEEPERWRITES.
     offers_keeper_writes: bool,
     /// The content of the last DISKROOM to the leader, and of the last one from it.
-    disk_room: u64,
+    disk_room: DiskRoom,
     is_quorum_full: bool,
     /// When the last packet arrived or the last disk operation completed.
     last_received: Instant,
@@ -299,7 +299,7 @@ impl Learner {
             after_save: None,
             leaders_capabilities: Capabilities::NONE,
             offers_keeper_writes: false,
-            disk_room: u64::MAX,
+            disk_room: DiskRoom::UNLIMITED,
             is_quorum_full: false,
             last_received: now,
             last_keepalive: now,

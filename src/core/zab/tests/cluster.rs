@@ -516,7 +516,7 @@ impl Cluster {
         let (now, number) = (self.now, self.next_number);
         let node = self.node(id);
         let Role::Leading(leader, _) = &mut node.role else { return };
-        if leader.phase() != LeaderPhase::Established || !leader.has_space() {
+        if leader.phase() != LeaderPhase::Established || !leader.has_space(0) {
             return;
         }
         let txn = (leader.last_proposed().next(), number);

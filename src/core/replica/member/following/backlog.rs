@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use crate::ids::Zxid;
 use crate::replica::common::Common;
 use crate::storage::log::{Batch, BatchBuilder};
+use crate::wire::quorum::DiskRoom;
 
 /// Above this size, the learner disconnects. It cannot rely on the leader to notice the lag, because observers send no
 /// ACKs. All records that it has buffered during its synchronization may arrive at once.
@@ -92,8 +93,25 @@ impl Backlog {
 
     /// The bytes of the records for which the log has granted no space.
     pub(super) fn ungranted_bytes(&self, common: &Common) -> u64 {
-        let open = if self.open_records > 0 { self.open.cost() } else { 0 };
-        common.space().ungranted(self.queued_bytes() + open)
+        self.unlogged_bytes().saturating_sub(common.space().granted())
+    }
+
+    fn unlogged_bytes(&self) -> u64 {
+        self.queued_bytes() + if self.open_records > 0 { self.open.cost() } else { 0 }
+    }
+
+    /// What the leader needs to know of this member's volume.
+    pub(super) fn disk_room(&self, common: &Common) -> DiskRoom {
+        let space = common.space();
+        let record_len = match space.record_room() {
+            _ if space.is_disk_full() => 0,
+            bytes if bytes < common.pipeline().record_len_max() as u64 => bytes,
+            _ => u64::MAX,
+        };
+        // The leader's last record may exceed the window. The other half is for the headers and the padding of frames.
+        let kept = self.unlogged_bytes() + space.room().reserve + space.room().record_len as u64;
+        let window = space.granted().checked_sub(kept).map_or(0, |left| 1 << (left / 2).max(1).ilog2());
+        DiskRoom { record_len, window }
     }
 
     /// The number of batches that wait for log space.

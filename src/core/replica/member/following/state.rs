@@ -476,7 +476,7 @@ impl Following {
     /// Performs all actions that the ZAB learner has queued.
     pub(crate) fn drive(&mut self, cx: &mut Context<'_>) -> Step {
         if self.is_serving() {
-            self.zab.report_room(disk_room(cx.common));
+            self.zab.report_room(self.backlog.disk_room(cx.common));
         }
         self.finish_evictions(cx.common);
         while let Some(action) = self.zab.poll() {
@@ -750,15 +750,6 @@ impl Following {
             self.submit_batch(cx.common, cx.configurations);
         }
         self.reconfiguration.step_down_when_saved(cx, step_down)
-    }
-}
-
-/// What the leader needs to know of this member's volume. See [`Learner::report_room`].
-fn disk_room(common: &Common) -> u64 {
-    match common.space().record_room() {
-        _ if common.space().is_disk_full() => 0,
-        bytes if bytes < common.pipeline().record_len_max() as u64 => bytes,
-        _ => u64::MAX,
     }
 }
 

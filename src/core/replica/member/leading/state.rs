@@ -660,7 +660,7 @@ impl Leading {
 /// Methods that handle client requests, both from local clients and from the learners' clients.
 impl Leading {
     fn is_quorum_behind(&self) -> bool {
-        !self.zab.has_space() && self.is_established()
+        !self.zab.has_space(self.open.packet_bytes()) && self.is_established()
     }
 
     /// Whether the next request must wait, even if the log has space.
