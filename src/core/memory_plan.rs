@@ -32,6 +32,10 @@ pub struct MemoryPlan {
     pub download: u64,
     /// The listings of the admin commands.
     pub listings: u64,
+    /// The longest uploaded snapshot whose tree a running server builds, if the limit is its *free* memory.
+    pub upload: u64,
+    /// With less free memory, loading an uploaded snapshot ends. The kernel would kill the process, at each start again.
+    pub upload_margin: u64,
 }
 
 impl MemoryPlan {
@@ -53,6 +57,8 @@ impl MemoryPlan {
             recent_changes: limit / 64,
             download: limit / 32,
             listings: limit / 8,
+            upload: limit / 4,
+            upload_margin: limit / 16,
         }
     }
 }

@@ -12,6 +12,7 @@ use std::fs;
 use std::io::{self, Read, Seek};
 
 use zoo_core::ids::Zxid;
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::replica::could_hold;
 use zoo_core::storage::apache::import_record::{self, Origin};
 use zoo_core::storage::apache::with_file;
@@ -30,14 +31,6 @@ use crate::os::process::memory::Memory;
 
 /// The name of the file in `dataDir` until it is complete and verified.
 const UPLOAD: &str = "restore.upload";
-
-/// A running server builds the tree of a file that is no larger than the free memory divided by this number. The tree is
-/// larger than the file.
-const MEMORY_PART: u64 = 4;
-
-/// Loading ends when only the memory limit divided by this number is left, because the kernel would kill the
-/// process, and each start would try again.
-const MARGIN_PART: u64 = 16;
 
 /// The free memory is measured after this many bytes of the file.
 const CHECK_AFTER_BYTES: usize = 2 << 20;
@@ -75,7 +68,7 @@ impl DataDir {
         if !could_hold(limit, summary.znodes, summary.data_bytes) {
             return Err(Error::TooLarge(limit));
         }
-        if size <= memory.usage().left() / MEMORY_PART {
+        if size <= MemoryPlan::of(memory.usage().left()).upload {
             upload.file().rewind().map_err(Error::Upload)?;
             self.read_staged(upload.file())?;
         }
@@ -169,7 +162,7 @@ impl Read for WithinMemory<'_> {
     fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
         if self.unchecked >= CHECK_AFTER_BYTES {
             let usage = self.memory.usage();
-            (self.unchecked, self.is_exhausted) = (0, usage.left() < usage.limit / MARGIN_PART);
+            (self.unchecked, self.is_exhausted) = (0, usage.left() < MemoryPlan::of(usage.limit).upload_margin);
         }
         if self.is_exhausted {
             return Err(io::ErrorKind::OutOfMemory.into());

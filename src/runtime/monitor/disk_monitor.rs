@@ -11,6 +11,7 @@
 //! The callers supply the time, so that the simulator can run this code.
 
 use std::ops::Range;
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -23,6 +24,8 @@ use zoo_core::time::Instant;
 use super::pauses::Pauses;
 use crate::admin::health::Space;
 use crate::admin::scrub::ScrubStatus;
+use crate::os::clock;
+use crate::os::fs::scratch::Place;
 
 /// Minimum time between two warnings. Without it, a slow disk would cause a warning for every batch.
 const WARNING_PAUSE: Duration = Duration::from_secs(1);
@@ -39,6 +42,9 @@ pub struct DiskActivity {
     pub(crate) counters: Arc<SharedCounters>,
     /// The time that is not the disk's fault.
     pub(crate) pauses: Arc<Pauses>,
+    /// The folders, with the space that scratch files may take there.
+    pub(crate) log_folder: Place,
+    pub(crate) snapshot_folder: Place,
     /// When the current disk operation began; 0 if there is none.
     since: AtomicU64,
     /// When the last stalls were counted, newest first; 0 if there were fewer.
@@ -52,9 +58,22 @@ pub struct DiskActivity {
 }
 
 impl DiskActivity {
+    pub(crate) fn of(log_folder: &Path, snapshot_folder: &Path) -> Self {
+        Self { log_folder: Place::new(log_folder), snapshot_folder: Place::new(snapshot_folder), ..Self::default() }
+    }
+
     /// Records the start time of the current disk operation. Pass `None` when the disk is idle.
     pub fn set_busy_since(&self, since: Option<Instant>) {
         self.since.store(since.map_or(0, |since| since.0), Ordering::Relaxed);
+    }
+
+    /// Runs `work`, which may take long on a healthy disk. Only the operation that is `in_flight` counts meanwhile.
+    /// Everything else that the log thread does counts as a disk operation, because any call on a file may hang.
+    pub(crate) fn excusing<T>(&self, in_flight: Option<Instant>, work: impl FnOnce() -> T) -> T {
+        self.set_busy_since(in_flight);
+        let result = work();
+        self.set_busy_since(in_flight.or_else(|| Some(clock::now())));
+        result
     }
 
     pub(crate) fn set_start_blocked(&self, is_blocked: bool) {

@@ -46,7 +46,7 @@ pub(crate) struct HealthMonitor {
     backup: Mutex<Option<(BackupStatus, Instant)>>,
     nearly_full: Mutex<Vec<NearlyFull>>,
     pub(crate) credentials: Arc<Credentials>,
-    disk: Arc<DiskActivity>,
+    pub(crate) disk: Arc<DiskActivity>,
     io: Choice,
     id: Option<ServerId>,
     leader_serves: bool,

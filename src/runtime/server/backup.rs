@@ -13,7 +13,7 @@ use zoo_core::tree::Version;
 
 use crate::monitor::Inspection;
 use crate::os::fs::files::{self, NewFile};
-use crate::os::fs::scratch::Scratch;
+use crate::os::fs::scratch::{Place, Scratch};
 use crate::os::process::memory::{Memory, Usage};
 
 const PREFIX: &str = "snapshot.";
@@ -62,7 +62,7 @@ impl Backup {
     ///
     /// # Errors
     /// If memory runs out meanwhile.
-    pub fn spool(self, folder: &Path) -> io::Result<(u64, Download)> {
+    pub fn spool(self, folder: &Place) -> io::Result<(u64, Download)> {
         let mut spooled = Spooled { len: 0, file: Scratch::new(folder).ok() };
         self.write(&mut spooled)?;
         Ok((spooled.len, spooled.file.map_or(Download::FromTree(self), Download::FromFile)))

@@ -23,6 +23,7 @@ use crate::monitor::StatusReports;
 use crate::monitor::listings::TooLarge;
 use crate::os::clock;
 use crate::os::executor::inbox::{Sender, TrySendError};
+use crate::os::fs::scratch::Place;
 
 /// A handle that asks a running server for its status. Cheap to clone.
 #[derive(Clone)]
@@ -112,6 +113,11 @@ impl Inspector {
     /// after every attempt to archive. Between two calls, the lag and the ages grow by themselves.
     pub fn publish_backup(&self, status: BackupStatus) {
         self.shared.health_monitor.publish_backup(status, clock::now());
+    }
+
+    /// Where the download of a snapshot has its scratch file.
+    pub fn snapshot_folder(&self) -> Place {
+        self.shared.health_monitor.disk.snapshot_folder.clone()
     }
 
     /// The limit on password guesses, which the admin port shares with the client ports.

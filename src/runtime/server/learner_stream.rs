@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 
 pub(super) use super::spool::Piece;
@@ -19,6 +19,7 @@ use zoo_core::wire::quorum::put_committed;
 use super::spool::{Ended, Spool};
 use crate::os::executor::inbox::{self, Closed, Receiver, Sender};
 use crate::os::fs::read_only::ReadOnlyFolder;
+use crate::os::fs::scratch::Place;
 use crate::os::process::limits;
 
 /// How many pieces a stream's thread may queue for sending. Each piece is about a megabyte.
@@ -48,18 +49,18 @@ pub(super) type Start = Box<dyn FnMut() -> io::Result<Option<LearnerStream>>>;
 
 /// Starts the threads that stream log ranges and snapshots to learners, and limits their number.
 pub(super) struct LearnerStreams {
-    log_folder: PathBuf,
+    log_folder: Place,
     count: Rc<Cell<usize>>,
 }
 
 impl LearnerStreams {
-    pub(super) fn new(log_folder: PathBuf) -> Self {
+    pub(super) fn new(log_folder: Place) -> Self {
         Self { log_folder, count: Rc::default() }
     }
 
     /// Streams the durable records whose zxids are greater than `after` and at most `through`, as packets.
     pub(super) fn log(&self, rank: LearnerRank, after: Zxid, through: Zxid) -> Start {
-        let folder = self.log_folder.clone();
+        let folder = self.log_folder.folder().to_owned();
         self.stream(rank, "zoo-log-reader", move |pieces| send_log(folder, after, through, pieces))
     }
 
@@ -117,7 +118,7 @@ impl Drop for LearnerStream {
     }
 }
 
-fn send_state(folder: &Path, mut state: SnapWriter, pieces: &Sender<Piece>) {
+fn send_state(folder: &Place, mut state: SnapWriter, pieces: &Sender<Piece>) {
     let mut spool = Spool::new(folder, pieces);
     let make = || {
         let mut is_more = true;
@@ -175,7 +176,7 @@ mod tests {
     #[test]
     fn the_number_of_concurrent_streams_is_limited() {
         let executor = spawn("learner-streams", None, executor::Options::default(), || async {
-            let all = LearnerStreams::new(PathBuf::new());
+            let all = LearnerStreams::new(Place::default());
             let mut waiting: Vec<Start> = (0..200).map(|_| all.log(LearnerRank::Voter, Zxid(1), Zxid(2))).collect();
             let mut streams = Vec::new();
             let mut start_all = |streams: &mut Vec<LearnerStream>| {
@@ -202,7 +203,7 @@ mod tests {
     #[test]
     fn slow_non_members_and_observers_leave_streams_for_voters() {
         let executor = spawn("learner-ranks", None, executor::Options::default(), || async {
-            let all = LearnerStreams::new(PathBuf::new());
+            let all = LearnerStreams::new(Place::default());
             let mut streams = Vec::new();
             for (rank, max) in [(LearnerRank::Unknown, 8), (LearnerRank::Observer, 16), (LearnerRank::Voter, 32)] {
                 for _ in 0..40 {

@@ -81,13 +81,12 @@ pub(super) fn run(
         let durable = core.durable();
         let again = core.step(&mut *disk);
         reporter.slow.stepped(now..clock::now());
-        activity.set_busy_since(core.working_since());
         let mut forwarded = reporter.forward(&mut core);
         if let ControlFlow::Break(Interruption::Truncated(through)) = forwarded {
             if through < durable {
                 tracing::info!(target: "storage", last_kept = %through, "truncated the log at the leader's request");
             }
-            core = match reporter.reload(core, &mut *disk, recovery_options) {
+            core = match activity.excusing(None, || reporter.reload(core, &mut *disk, recovery_options)) {
                 Ok(core) => core,
                 Err(error) => return failed(error),
             };
@@ -98,7 +97,8 @@ pub(super) fn run(
             return ended;
         }
         // Any wait for the disk may have consumed the wake-up for a new command. So sleep only if the inbox is idle now.
-        if let Err(error) = disk.wait(!again && inbox.is_idle(), &mut completions) {
+        let may_sleep = !again && inbox.is_idle();
+        if let Err(error) = activity.excusing(core.working_since(), || disk.wait(may_sleep, &mut completions)) {
             return failed(error.into());
         }
         for completion in completions.drain(..) {
@@ -119,7 +119,7 @@ pub(super) fn run(
             && inbox.is_idle()
             && let Some(rest) = core.remaining_pause()
         {
-            disk.pause(rest.max(SLICE_PAUSE));
+            activity.excusing(core.working_since(), || disk.pause(rest.max(SLICE_PAUSE)));
         }
     }
 }
@@ -147,7 +147,7 @@ fn take(
         LogCommand::Core(command) => core.handle(command),
         LogCommand::Configure(configurations) => reporter.send(save_configurations(config_store, &configurations)),
         LogCommand::Free(tree) => {
-            free(tree);
+            reporter.activity.excusing(core.working_since(), || free(tree));
             reporter.send(LogMessage::Freed);
         }
         LogCommand::Crash => return ControlFlow::Break(()),
@@ -225,6 +225,10 @@ impl Reporter<'_> {
                 Report::Scrub(ref event) => {
                     self.count_scrub_event(event);
                     continue;
+                }
+                Report::Room(room) => {
+                    self.activity.log_folder.set_spare(room.spare);
+                    self.activity.snapshot_folder.set_spare(room.spare_for_snapshots);
                 }
                 Report::Installed { zxid } => self.upkeep.on_history(zxid),
                 Report::Durable { through, took } => {

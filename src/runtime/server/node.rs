@@ -223,7 +223,7 @@ fn take_member_parts(
     (replica.is_new, replica.awaits_data) = (standing == Standing::Vouched, standing == Standing::AwaitsData);
     replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
     replica.data_folders.dedup();
-    let wiring = EnsembleWiring { peers, election_port, log_folder: options.log_folder.clone(), port_manager };
+    let wiring = EnsembleWiring { peers, election_port, port_manager };
     Some(MemberParts { replica, wiring, config_store })
 }
 
@@ -345,7 +345,7 @@ fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<th
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, options.data_dir().recovery, options.sync_warning);
-    let space = SpaceMonitor::new([options.log_folder.clone(), options.snapshot_folder.clone()]);
+    let space = SpaceMonitor::default();
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
@@ -478,7 +478,7 @@ impl Server {
             member.as_ref().map(|member| (member.zab.init_limit, member.zab.lease())).unwrap_or_default();
         let (replica, core) = build_replica(&options, member, recovered, memory.usage());
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
-        let disk_activity = Arc::new(DiskActivity::default());
+        let disk_activity = Arc::new(DiskActivity::of(&options.log_folder, &options.snapshot_folder));
         let archiver = Exchange::new(&options, &replica);
         let (inbox, activity) = (inboxes.log, disk_activity.clone());
         let log_parts = LogParts { folder, core, upkeep, config_store, inbox, activity, archiver: archiver.clone() };

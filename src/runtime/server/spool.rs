@@ -5,14 +5,13 @@
 //! the data. To release the version early, the server serializes the snapshot at full speed and writes the unsent part
 //! to the file.
 //!
-//! A fast learner never needs the file. If the file system lacks free space, the server serializes
+//! A fast learner never needs the file. If the volume has no space to spare, the server serializes
 //! at the learner's pace instead.
 
 use std::io;
-use std::path::{Path, PathBuf};
 
 use crate::os::executor::inbox::{Sender, TrySendError};
-use crate::os::fs::scratch::Scratch;
+use crate::os::fs::scratch::{Place, Scratch};
 
 /// Bytes that are read back from the file at a time.
 const READ_BYTES: usize = 1 << 20;
@@ -38,15 +37,14 @@ pub(super) enum Ended {
 pub(super) struct Spool<'a> {
     pieces: &'a Sender<Piece>,
     first: Option<Vec<u8>>,
-    folder: PathBuf,
+    place: &'a Place,
     file: Option<Scratch>,
 }
 
 impl<'a> Spool<'a> {
-    /// Creates an empty spool that sends to `pieces`. Its buffer file is created only when needed, on the file system
-    /// of `folder`.
-    pub(super) fn new(folder: &Path, pieces: &'a Sender<Piece>) -> Self {
-        Self { pieces, first: None, folder: folder.to_owned(), file: None }
+    /// Creates an empty spool that sends to `pieces`. Its buffer file is created only when needed.
+    pub(super) fn new(place: &'a Place, pieces: &'a Sender<Piece>) -> Self {
+        Self { pieces, first: None, place, file: None }
     }
 
     /// Appends `bytes` to the stream. If the receiver is not ready for them, they are buffered. The call waits for the
@@ -103,7 +101,7 @@ impl<'a> Spool<'a> {
     /// Appends to the file. An error leaves the file unchanged.
     fn keep(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.file.is_none() {
-            self.file = Some(Scratch::new(&self.folder)?);
+            self.file = Some(Scratch::new(self.place)?);
         }
         self.file.as_mut().expect("opened above").write(bytes)
     }
@@ -124,13 +122,14 @@ mod tests {
     #[test]
     fn bytes_arrive_in_order_with_or_without_a_backlog_file() {
         let folder = tempfile::tempdir().expect("a folder");
-        for (path, is_kept) in [(folder.path(), true), (Path::new("/nowhere"), false)] {
+        for (path, is_kept) in [(folder.path(), true), ("/nowhere".as_ref(), false)] {
             let (pieces, mut inbox) = inbox::channel(2);
             let (made, may_read) = std::sync::mpsc::channel();
             let sender = thread::spawn({
-                let path = path.to_owned();
+                let place = Place::new(path);
+                place.set_spare(u64::MAX);
                 move || {
-                    let mut spool = Spool::new(&path, &pieces);
+                    let mut spool = Spool::new(&place, &pieces);
                     for bytes in numbers(100, 64 << 10) {
                         spool.push(bytes).expect("received");
                     }
@@ -158,7 +157,6 @@ mod tests {
     fn push_fails_after_the_receiver_is_dropped() {
         let (pieces, inbox) = inbox::channel(2);
         drop(inbox);
-        let folder = tempfile::tempdir().expect("a folder");
-        assert!(matches!(Spool::new(folder.path(), &pieces).push(vec![1]), Err(Ended::Disconnected)));
+        assert!(matches!(Spool::new(&Place::default(), &pieces).push(vec![1]), Err(Ended::Disconnected)));
     }
 }

@@ -1,6 +1,9 @@
 """The probes, `zoo-server status`, `mntr`, the console, the metrics and the alerts agree about a real server."""
 
+import os
 import re
+import signal
+from pathlib import Path
 
 import pytest
 
@@ -99,6 +102,21 @@ def test_frozen_file_system(mount, start_admin):
         verdict = overview(server)["verdict"]
         assert (verdict["level"], verdict["title"], verdict["advice"]) == ("critical", "No writes", [health["remedy"]]), verdict
     expect(server, "healthy", "serving", ())
+
+
+@pytest.mark.ext4
+def test_a_file_system_that_freezes_beside_the_log(mount, start_admin, temp_folder):
+    """The log's thread hangs while it puts a lost file back. The log itself has nothing to do, and is on a sound disk."""
+    disk = mount("ext4", megabytes=160)
+    server = start_admin(KEYS | SHORT_TICKS | SMALL_SEGMENTS | {"dataDir": f"{disk}/data", "dataLogDir": f"{temp_folder}/log"})
+    assert Client(server, timeout_ms=40_000).create("/a").err == OK
+    expect(server, "healthy", "serving", ())
+    server.pause()
+    Path(disk, "data/zoo-1/has-log").unlink()
+    with frozen_file_system(disk):
+        os.kill(server.pid, signal.SIGCONT)
+        wait_for("the disk hangs", lambda: fetch(server, "/health/ready").json()["state"] == "disk_hanging")
+    wait_for("the server recovers", lambda: fetch(server, "/health/ready").status == 200)
 
 
 @pytest.mark.mounts

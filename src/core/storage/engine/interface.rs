@@ -169,6 +169,8 @@ pub struct Room {
     pub state: RoomState,
     /// What the log can still take without a snapshot, while the retained snapshots stay.
     pub spare: u64,
+    /// The same for the volume of the snapshots, which may be another one.
+    pub spare_for_snapshots: u64,
     /// A snapshot is due before the log since the last one exceeds this. With 0, it is due at once.
     pub interval: u64,
     /// The longest snapshot that fits.
@@ -199,6 +201,7 @@ impl Room {
         admit_through: 0,
         state: RoomState::Ok,
         spare: u64::MAX,
+        spare_for_snapshots: u64::MAX,
         interval: u64::MAX,
         snapshot_room: u64::MAX,
         snapshot_len: None,

@@ -19,6 +19,9 @@ use crate::storage::snapshot::format::{snapshot_name, temporary_name};
 /// The number of trials that find a hidden limit after an allocation has failed.
 const BISECTIONS: u32 = 6;
 
+/// How long a segment waits for the caller's next snapshot, before a retained one is given up for it.
+const SNAPSHOT_WAIT_TICKS: u8 = 3;
+
 /// The folder whose volume is meant.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Folder {
@@ -46,12 +49,14 @@ pub(super) struct RoomGauge {
     is_due: bool,
     /// Whether to try if a hidden limit has risen.
     doubts_limits: bool,
+    /// The ticks for which the log has lacked its next segment since the last snapshot.
+    short_ticks: u8,
 }
 
 impl RoomGauge {
     pub(super) fn new() -> Self {
         let (experience, plan) = Default::default();
-        Self { experience, plan, lens: None, is_due: true, doubts_limits: false }
+        Self { experience, plan, lens: None, is_due: true, doubts_limits: false, short_ticks: 0 }
     }
 
     pub(super) const fn request(&mut self) {
@@ -65,6 +70,7 @@ impl RoomGauge {
     pub(super) const fn tick(&mut self, is_full: bool) {
         self.is_due = true;
         self.doubts_limits |= is_full || self.plan.is_short;
+        self.short_ticks = if is_full { self.short_ticks.saturating_add(1) } else { 0 };
     }
 
     pub(super) const fn note_estimate(&mut self, len: u64) {
@@ -76,7 +82,7 @@ impl RoomGauge {
     }
 
     pub(super) fn note_snapshot(&mut self) {
-        (self.experience.failed_len, self.doubts_limits) = (0, true);
+        (self.experience.failed_len, self.doubts_limits, self.short_ticks) = (0, true, 0);
         self.note_changed_files();
     }
 
@@ -130,6 +136,12 @@ fn list(disk: &mut dyn Disk) -> Result<BTreeMap<String, u64>, DiskError> {
 impl LogCore {
     pub(super) fn is_short_of_room(&self) -> bool {
         self.gauge.plan.is_short || self.space.is_full()
+    }
+
+    /// Whether a snapshot that makes the oldest one expire is under way, or the caller may be about to begin one.
+    pub(super) fn expects_purge(&self) -> bool {
+        let has_all = (2..=self.snapshots.on_disk.len()).contains(&self.options.snapshots_retained);
+        has_all && (self.snapshots.is_busy() || self.gauge.short_ticks < SNAPSHOT_WAIT_TICKS)
     }
 
     pub(in crate::storage) const fn experience(&self) -> Experience {
@@ -220,7 +232,7 @@ impl LogCore {
             newest: Files { log: recent_log, snapshots: self.snapshots.newest_len },
             snapshot_len: self.estimate().max(self.gauge.experience.failed_len),
             snapshot_written: self.snapshots.bytes_written(),
-            has_next: self.segments.has_next(),
+            has_next: self.segments.has_next() || self.expects_purge(),
             is_stuck: self.segments.current.is_none() || self.lacks_segment() && !self.snapshots.is_busy(),
         })
     }

@@ -175,6 +175,7 @@ impl LogCore {
             admit_through: self.space.consumed + space,
             state,
             spare: if state == RoomState::Ok { coarse(plan.spare) } else { 0 },
+            spare_for_snapshots: coarse(plan.spare_for_snapshots),
             interval: if is_awaited { 0 } else { coarse(plan.interval) },
             snapshot_room: coarse(plan.snapshot_room),
             snapshot_len: (self.options.snapshots_retained > 0).then(|| self.estimate()),
@@ -188,6 +189,7 @@ impl LogCore {
 
     /// Whether files are being given up. Closing abandons that.
     fn is_making_room(&self) -> bool {
-        !self.is_closing() && (self.is_purging() || self.is_reading_back() || self.gauge.is_due())
+        !self.is_closing()
+            && (self.is_purging() || self.is_reading_back() || self.expects_purge() || self.gauge.is_due())
     }
 }

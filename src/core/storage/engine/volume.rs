@@ -3,7 +3,7 @@
 //! 1. **The floor** is the next snapshot and a quarter more. The log leaves it free, because only a snapshot lets a
 //!    purge free the log.
 //! 2. **Files are given up** in one order ([`GiveUp`]), while less is free than the floor and two shortest segments.
-//!    The retained snapshots go only if the floor or the next segment needs their space.
+//!    The retained snapshots go only if the floor needs their space, or if the next segment does and no snapshot is coming.
 //! 3. **A snapshot is due** when the log since the last one exceeds both one snapshot and half of the spare space.
 //!    It is due at once if the log cannot grow without it.
 //! 4. **The disk is full** if none of that can make room for another segment.
@@ -38,7 +38,7 @@ pub(super) struct Volume {
     /// About how long the next snapshot is, and how much of it is written.
     pub(super) snapshot_len: u64,
     pub(super) snapshot_written: u64,
-    /// Whether the next segment is allocated.
+    /// Whether the next segment is allocated, or can wait for a snapshot whose purge frees the oldest files anyway.
     pub(super) has_next: bool,
     /// Whether records that the log has accepted wait for a segment, and no snapshot is under way.
     pub(super) is_stuck: bool,
@@ -89,6 +89,7 @@ pub(super) struct Plan {
     pub(super) wants_snapshot: bool,
     /// See [`Room`] for these.
     pub(super) spare: u64,
+    pub(super) spare_for_snapshots: u64,
     pub(super) interval: u64,
     pub(super) snapshot_room: u64,
 }
@@ -138,6 +139,7 @@ impl Volume {
             without_segment,
             wants_snapshot: frees_log && without_segment != RoomState::Ok,
             spare,
+            spare_for_snapshots: self.elsewhere.map_or(spare, |free| free.saturating_sub(next_snapshot)),
             // The lower bounds keep a nearly full disk from causing snapshots without rest.
             interval: if can_snapshot { (spare / 2).max(self.snapshot_len).max(shortest / 8) } else { u64::MAX },
             snapshot_room,

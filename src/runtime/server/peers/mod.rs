@@ -39,7 +39,6 @@ mod votes;
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -60,6 +59,7 @@ use zoo_core::storage::apache::SnapWriter;
 use super::learner_stream::LearnerStreams;
 use super::options::PeerOptions;
 use crate::os::executor::spawn_local;
+use crate::os::fs::scratch::Place;
 use crate::os::net::listener::{BindError, HeldPort, Listener};
 use crate::os::net::resolver::Resolver;
 use events::Events;
@@ -93,7 +93,7 @@ pub(super) struct Peers {
 impl Peers {
     /// Starts the peer networking on the current executor. `election_port` holds the listeners from
     /// [`open_election_port`].
-    pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: PathBuf) -> Self {
+    pub(super) fn start(options: PeerOptions, election_port: Vec<Listener>, log_folder: Place) -> Self {
         let (options, view) = (Rc::new(options.clone()), Rc::new(PeerView::new(&options)));
         let (resolver, events) = (Resolver::new(), Rc::new(Events::default()));
         let (names, members) = (resolver.clone(), view.clone());

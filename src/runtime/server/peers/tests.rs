@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
-use std::path::PathBuf;
 
 use zoo_core::quorum::{Configurations, HostPort, Member, Membership, PeerAddress, PeerType, Quorums};
 use zoo_core::wire::election::{FRAME_MAX, Hello, HelloForm, put_frame, read_frame};
@@ -12,6 +11,7 @@ use zoo_core::wire::election::{FRAME_MAX, Hello, HelloForm, put_frame, read_fram
 use super::*;
 use crate::os::executor::inbox::{self, Sender};
 use crate::os::executor::{self, sleep, spawn, spawn_local, timeout};
+use crate::os::fs::scratch::Place;
 use crate::os::net::socket::Stream;
 use crate::server::learner_stream::{LearnerStream, Piece, Start};
 
@@ -63,7 +63,7 @@ struct Server {
 impl Server {
     fn start(options: PeerOptions, election_port: Vec<Listener>) -> Self {
         Self {
-            peers: Peers::start(options, election_port, PathBuf::new()),
+            peers: Peers::start(options, election_port, Place::default()),
             received: VecDeque::new(),
             skips_peers: true,
         }

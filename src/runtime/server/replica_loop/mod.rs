@@ -7,7 +7,6 @@ mod queries;
 
 use std::future::poll_fn;
 use std::ops::ControlFlow;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
@@ -74,7 +73,6 @@ pub(super) struct EnsembleWiring {
     pub(super) election_port: Vec<Listener>,
     /// The directory of the transaction log. The leader reads it for a learner that needs transactions that are no
     /// longer in memory.
-    pub(super) log_folder: PathBuf,
     /// Sends this server's client addresses to the task that manages the client ports.
     pub(super) port_manager: Sender<ClientAddresses>,
 }
@@ -145,7 +143,10 @@ impl EventLoop {
             .ensemble
             .map(|ensemble| {
                 let client_ports = ClientPorts::new(&ensemble.peers, ensemble.port_manager);
-                (client_ports, Peers::start(ensemble.peers, ensemble.election_port, ensemble.log_folder))
+                (
+                    client_ports,
+                    Peers::start(ensemble.peers, ensemble.election_port, wiring.disk_activity.log_folder.clone()),
+                )
             })
             .unzip();
         let started = clock::now();

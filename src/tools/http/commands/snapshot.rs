@@ -56,10 +56,10 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request, a
     let capture = |inspection| check_serving(COMMAND, &inspection).map(|()| Backup::new(inspection));
     let backup = context.inspect(COMMAND.four_letter(), capture).await??;
     let (zxid, folder) = (backup.zxid(), options.backup_folder.clone());
+    let scratch = context.inspector()?.snapshot_folder();
     let prepare = move || -> io::Result<_> {
         let prepared = if is_streaming {
-            // The folder for saved snapshots may not exist yet.
-            backup.spool(folder.parent().unwrap_or(&folder)).map(|(size, source)| (size, Some((source, permit))))
+            backup.spool(&scratch).map(|(size, source)| (size, Some((source, permit))))
         } else {
             backup.save(&folder).map(|size| (size, None))
         };
