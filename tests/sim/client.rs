@@ -149,6 +149,16 @@ pub enum Order {
     Members(String),
 }
 
+/// How long the clients' values are.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Values {
+    Short,
+    /// The log outgrows the tree.
+    LongSets,
+    /// A snapshot outgrows a segment.
+    Long,
+}
+
 /// An action that a client asks the simulator to perform.
 pub enum ClientAction {
     Connect,
@@ -172,7 +182,7 @@ pub struct ClientContext<'a> {
     /// Whether reconfigurations may also replace the whole member list.
     pub replaces_members: bool,
     pub has_long_names: bool,
-    pub has_long_values: bool,
+    pub values: Values,
     pub watches_catch_up: bool,
     pub trace: bool,
 }
@@ -400,11 +410,11 @@ impl Client {
         xid
     }
 
-    fn allocate_value(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
+    fn allocate_value(&mut self, cx: &mut ClientContext<'_>, long_from: Values) -> Vec<u8> {
         self.next_value += 1;
         let value = (self.number as u64) << 32 | self.next_value;
         let mut data = value.to_be_bytes().to_vec();
-        let padding_max = if cx.has_long_values {
+        let padding_max = if cx.values >= long_from {
             3000
         } else if cx.random.one_in(8) {
             1500
@@ -439,7 +449,7 @@ impl Client {
         let register = format!("/r/{}", cx.random.below(REGISTERS));
         match cx.random.below(100) {
             0..20 => {
-                let data = self.allocate_value(cx);
+                let data = self.allocate_value(cx, Values::LongSets);
                 let expected = if cx.random.one_in(3) { self.versions.get(&register).copied() } else { None };
                 let what = What::Set { value: value_of(&data), version: expected.map(|version| version + 1) };
                 self.write(cx, OpCode::SET_DATA, &register, &[(&register, what)], |out| {
@@ -541,7 +551,7 @@ impl Client {
     }
 
     fn create(&mut self, cx: &mut ClientContext<'_>, path: &str, flags: i32) -> Vec<u8> {
-        let data = self.allocate_value(cx);
+        let data = self.allocate_value(cx, Values::Long);
         let op = if cx.random.one_in(2) { OpCode::CREATE } else { OpCode::CREATE2 };
         let call = [(path, What::Create { value: value_of(&data) })];
         self.write(cx, op, path, if is_register(path) { &call } else { &[] }, |out| {
@@ -559,7 +569,7 @@ impl Client {
 
     /// Sets two registers atomically if a third one is unchanged.
     fn multi(&mut self, cx: &mut ClientContext<'_>) -> Vec<u8> {
-        let (first, second) = (self.allocate_value(cx), self.allocate_value(cx));
+        let (first, second) = (self.allocate_value(cx, Values::LongSets), self.allocate_value(cx, Values::LongSets));
         let [one, two, three] = [(); 3].map(|()| format!("/r/{}", cx.random.below(REGISTERS)));
         let version = self.versions.get(&three).copied().unwrap_or(-1);
         let set = |data: &[u8]| What::Set { value: value_of(data), version: None };

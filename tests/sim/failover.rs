@@ -9,7 +9,7 @@ use zoo_core::replica::batch::{Published, SubBatch};
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::replica::{Action, Transfer};
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::quorum::{ForwardedRequest, PacketReader, PacketType};
+use zoo_core::wire::quorum::{ForwardedRequest, PacketReader, PacketType, QuorumPacket};
 
 use crate::plan::Sabotage;
 use crate::server::Crash;
@@ -70,14 +70,21 @@ impl World {
     }
 }
 
-/// The same packets, with this many copies of the first forwarded write.
-fn with_first_write(bytes: &[u8], mut copies: usize) -> Vec<u8> {
+/// The same packets, with this many copies of the first forwarded write that has a later one of its session. The loss of
+/// a session's last write would only show as a lack of progress.
+fn with_first_write(bytes: &[u8], copies: usize) -> Vec<u8> {
     let (mut reader, mut out) = (PacketReader::new(1 << 20), Vec::new());
     reader.push(bytes);
-    while let Ok(Some(packet)) = reader.next_packet() {
-        let is_write = packet.kind == PacketType::REQUEST
-            && packet.body().and_then(ForwardedRequest::decode).is_ok_and(|request| request.op != OpCode::SYNC);
-        (0..if is_write { std::mem::replace(&mut copies, 1) } else { 1 }).for_each(|_| packet.encode(&mut out));
+    let packets: Vec<_> = std::iter::from_fn(|| reader.next_packet().ok().flatten()).collect();
+    let writer = |packet: &QuorumPacket| {
+        let request =
+            packet.body().and_then(ForwardedRequest::decode).ok().filter(|_| packet.kind == PacketType::REQUEST);
+        request.filter(|request| request.op != OpCode::SYNC).map(|request| request.session)
+    };
+    let writers: Vec<_> = packets.iter().map(writer).collect();
+    let first = (0..writers.len()).find(|&at| writers[at].is_some() && writers[at + 1..].contains(&writers[at]));
+    for (at, packet) in packets.iter().enumerate() {
+        (0..if Some(at) == first { copies } else { 1 }).for_each(|_| packet.encode(&mut out));
     }
     out
 }

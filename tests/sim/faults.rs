@@ -120,6 +120,7 @@ impl World {
                 }
             }
             Fault::FullDisk => {
+                self.servers[victim].was_crowded = true;
                 let device = &self.servers[victim].device;
                 device.set_capacity(Some(device.used() + self.random.below(64 << 10)));
                 let long = self.random.between(200_000, 4_000_000);
@@ -333,6 +334,7 @@ impl World {
     /// Gives a server a fault that lasts until the next call to `heal`. It can still reach `peer`.
     pub fn hinder(&mut self, server: usize, handicap: Handicap, peer: usize) {
         self.trace(|| format!("server {server} keeps a fault: {handicap:?}"));
+        self.servers[server].was_crowded |= handicap == Handicap::FullDisk;
         let device = &self.servers[server].device;
         match handicap {
             Handicap::FullDisk => device.set_capacity(Some(device.used())),

@@ -10,6 +10,7 @@ use zoo_core::storage::log::format::SECTOR_LEN;
 use zoo_core::storage::log::segment_sequence;
 use zoo_core::storage::salvage::{self, Remedy, RepairOptions, Source};
 use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::snapshot::snapshot_zxid;
 use zoo_core::wire::trust::Trust;
 
 use crate::ledger::DiskState;
@@ -91,6 +92,13 @@ impl World {
         let files = self.servers[server].device.files();
         let last = files.iter().rfind(|(name, bytes)| segment_sequence(name).is_some() && bytes[0] != 0);
         self.flip(server, last.expect("the server has a log").0, 4096 + SECTOR_LEN + 20, 1);
+    }
+
+    /// Damages the first records of a server's newest snapshot.
+    pub fn rot_snapshot(&mut self, server: usize) {
+        let files = self.servers[server].device.files();
+        let newest = files.keys().rfind(|name| snapshot_zxid(name).is_some());
+        self.flip(server, newest.expect("the server has a snapshot"), 4096 + 100, 1);
     }
 
     fn flip(&mut self, server: usize, name: &str, offset: usize, mask: u8) {

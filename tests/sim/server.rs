@@ -119,6 +119,8 @@ pub struct Server {
     pub disk_slowness: u64,
     /// The most that its files can take on each of its volumes, because of a neighbor.
     pub left_by_neighbor: [u64; 2],
+    /// Whether anything but its own files has ever taken its disk space.
+    pub was_crowded: bool,
     /// No disk operation completes before this time.
     pub disk_hangs_until: u64,
     /// The configurations in this server's files: the committed one, and a newer proposed one. `None` until the
@@ -151,6 +153,7 @@ impl Server {
             is_kept_down: false,
             disk_slowness: 1,
             left_by_neighbor: [u64::MAX; 2],
+            was_crowded: false,
             disk_hangs_until: 0,
             configurations: None,
             folder: None,
@@ -739,10 +742,14 @@ impl World {
         let is_defragmented = process.replica.defragment(step_bytes);
         process.replica.end_turn(now);
         process.shutdown = process.replica.has_stopped().then_some(true);
+        let is_refusing = process.replica.condition().is_log_exhausted;
         let is_at_quota = memory.is_some() && process.replica.condition().is_memory_low;
         self.stats.at_ceiling += u64::from(memory.is_some_and(|it| it.used > ceiling(it.limit)));
         self.stats.at_quota += u64::from(is_at_quota);
         self.stats.defragmenting += u64::from(!is_defragmented);
+        if is_refusing {
+            self.judge_refusal(server);
+        }
         self.perform_actions(server);
         self.grant_lease(server);
         self.set_timer(server);

@@ -3,11 +3,13 @@
 //! a neighbor that takes and frees space.
 //!
 //! When the faults end, the volumes get the smallest size of "Sizing". The usual checks then show that no write is lost,
-//! and that every member serves and accepts writes again. [`World::must_serve_while_full`] checks reads and sessions.
+//! and that every member serves and accepts writes again. A volume of that size must never fill by itself.
+//! [`World::must_serve_while_full`] checks reads and sessions.
 
 use zoo_core::storage::disk::BLOCK_LEN;
 use zoo_core::storage::sim_disk::{Shown, Volumes};
 
+use crate::client::{Order, Values};
 use crate::random::Random;
 use crate::run::{PROGRESS_WITHIN, PROGRESS_WRITES_FULL, must_progress};
 use crate::server::Server;
@@ -27,8 +29,7 @@ pub struct VolumePlan {
     pub has_neighbor: bool,
     /// Whether the archive, if the run has one, is away as long as there are faults.
     pub lacks_store: bool,
-    /// Whether values are so long that a snapshot outgrows a segment.
-    pub has_long_values: bool,
+    pub values: Values,
     /// Whether the run ends with [`World::must_serve_while_full`].
     pub ends_full: bool,
 }
@@ -40,7 +41,7 @@ impl VolumePlan {
         shown: Shown::Truth,
         has_neighbor: false,
         lacks_store: false,
-        has_long_values: false,
+        values: Values::Short,
         ends_full: false,
     };
 
@@ -51,7 +52,7 @@ impl VolumePlan {
             shown: [Shown::Truth, Shown::Truth, Shown::Truth, Shown::Plenty, Shown::Nothing][random.index(5)],
             has_neighbor: random.one_in(3),
             lacks_store: random.one_in(2),
-            has_long_values: random.one_in(3),
+            values: [Values::Short, Values::LongSets, Values::Long][random.index(3)],
             ends_full: random.one_in(3),
         }
     }
@@ -82,6 +83,7 @@ impl World {
     pub fn crowd(&mut self, server: usize, volume: usize, left: u64) {
         self.trace(|| format!("a neighbor leaves server {server} only {left} bytes on volume {volume}"));
         let own = &mut self.servers[server];
+        own.was_crowded = true;
         own.left_by_neighbor[volume] = own.device.used_by_volume()[volume] + left;
         self.fit_volume(server);
     }
@@ -131,7 +133,7 @@ impl World {
         self.client_hangs_up(0);
         self.clients[0] = self.clients[0].successor(&mut self.random);
         let (before, client) = (self.clients[0].requests_done, &mut self.clients[0]);
-        (client.is_retired, client.order) = (true, Some(crate::client::Order::List));
+        (client.is_retired, client.order) = (true, Some(Order::List));
         if !self.run_until(PROGRESS_WITHIN, |world| world.clients[0].requests_done > before) {
             let states: Vec<_> = self.servers.iter().map(Server::serving_state).collect();
             self.check(Err(format!("no new session is served while the disks of {full:?} are full: {states:?}")));
@@ -140,6 +142,13 @@ impl World {
         self.plan.slow_per_mille = usual.1;
         self.heal(&(0..self.servers.len()).collect::<Vec<_>>());
         must_progress(self, "after the neighbors have left", PROGRESS_WRITES_FULL / 4, |_| true);
+    }
+
+    /// Call this when a server refuses writes for lack of space. Its own files must not cause that.
+    pub fn judge_refusal(&mut self, server: usize) {
+        if self.plan.volume.is_some_and(|it| it.snapshots >= DOCUMENTED) && !self.servers[server].was_crowded {
+            self.check(Err(format!("server {server} has filled a volume of the documented size")));
+        }
     }
 
     /// Checks that no disk stays full. The servers must agree and be quiet.

@@ -8,7 +8,7 @@ use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::replica::event::{DialId, Event, LinkId};
 
 use crate::archive::Archive;
-use crate::client::{Client, ClientAction, ClientContext, Link};
+use crate::client::{Client, ClientAction, ClientContext, Link, Values};
 use crate::clock::Clock;
 use crate::double::Double;
 use crate::expiry::Expiries;
@@ -741,7 +741,7 @@ impl World {
             replaces_members: self.plan.cuts_reconfigurations,
             watches_catch_up: crate::mirror::is_promised(&self.plan),
             has_long_names: self.plan.has_long_names,
-            has_long_values: self.plan.volume.is_some_and(|volume| volume.has_long_values),
+            values: self.plan.volume.map_or(Values::Short, |volume| volume.values),
             trace: self.plan.trace,
         };
         act(&mut self.clients[client], &mut cx)

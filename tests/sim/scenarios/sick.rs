@@ -88,7 +88,7 @@ fn a_follower_that_has_lost_its_leader_closes_its_holders_before_their_sessions_
 fn a_sick_leader_is_replaced_soon_and_the_followers_keep_their_clients() {
     use Sickness::{CutOff, Deaf, Frozen, HungDisk, Mute, Silent};
     for sickness in [Silent, CutOff, Mute, Deaf, Frozen, HungDisk] {
-        play(Plan { think: 30_000, ..with_holders(0) }, |world| {
+        play(Plan { think: 15_000, ..with_holders(0) }, |world| {
             let [leader, one, two] = world.cast();
             world.seat(one, two);
             let links = world.links();

@@ -17,7 +17,7 @@ from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files, used_segments
 from tests.system.lib.disks import fill
 from tests.system.lib.ensemble import SAMPLE_CONFIG
-from tests.system.lib.frames import Op, set_data_body
+from tests.system.lib.frames import OPEN, Op, create_body, set_data_body
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
 
@@ -194,6 +194,27 @@ def test_full_followers_do_not_end_reads(new_ensemble, mount):
     for member in 50 * list(ensemble.members.values()):
         with Client(member) as reader:
             assert reader.get("/7").data == value
+    assert ensemble.term() == term
+
+
+def test_writes_in_flight_leave_the_followers_room_for_sessions(new_ensemble, mount):
+    """The followers have not seen a full disk when the writes arrive. With one shard, fair shares would keep those few."""
+    disks = {number: mount("tmpfs", 100) for number in (1, 2)}
+    ensemble = new_ensemble(config=SAMPLE_CONFIG | {"zoo.failover": "60s", "zoo.fairShare": 0}, folders=disks)
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    term, value, clients = ensemble.term(), os.urandom(500_000), [Client(leader) for _ in range(50)]
+    for disk in disks.values():
+        wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
+        fill(disk)
+    ensemble.pause(1, 2)
+    for number, client in enumerate(clients):
+        client.push(Op.CREATE, create_body(f"/{number}", value, OPEN, 0))
+    ensemble.resume(1, 2)
+    assert {client.take().err for client in clients} == {OK, SYSTEM_ERROR}
+    for member in ensemble.members.values():
+        with Client(member) as reader:
+            assert reader.exists("/")
     assert ensemble.term() == term
 
 

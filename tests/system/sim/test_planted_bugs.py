@@ -17,7 +17,7 @@ SEEDS = 2000
 LEADING = "replica/member/leading/state.rs"
 FORWARDING, KEPT = "replica/member/forwarding.rs", "replica/member/kept.rs"
 VOLUME = "storage/engine/volume.rs"
-STAYS_FULL = "(stays full|no progress|do not come to one state)"
+STAYS_FULL = "(stays full|has filled|no progress|do not come to one state)"
 
 # The test that must fail, a part of its complaint, and the edits: a file in src/core, the right code, and the wrong code.
 # The sabotages in plan.rs cover the other rules for kept connections: a doubled resend, and a silent catch-up.
@@ -98,6 +98,9 @@ BUGS = {
         "is not answered",
         [("replica/member/leading/unanswered.rs", "forwarding.push_own(&bodies, write);", "")],
     ),
+    "the log takes the floor": ("little_more_than_two", STAYS_FULL, [(VOLUME, "if self.is_stuck {", "if true {")]),
+    "a learner logs whatever it has missed": ("catches_up_with_more", STAYS_FULL, [(VOLUME, "self.takes_snapshot(len) &&", "false &&")]),
+    "no snapshot is read back": ("outlast_a_damaged", "does not start", [(VOLUME, "&& !self.is_read_back", "&& false")]),
     "no file is given up": ("seeds", STAYS_FULL, [(VOLUME, "is_next.then_some(step)", "(is_next && false).then_some(step)")]),
     "the room causes no snapshot": (
         "seeds",
@@ -133,7 +136,7 @@ def find(sources, test, complaint):
     """Returns the first violation with this complaint. The same tests pass without a bug, in `cargo test --release`."""
     variables, output = {"ZOO_SIM_FROM": "0", "ZOO_SIM_SEEDS": str(SEEDS)}, ""
     with subprocess.Popen(
-        ["cargo", "test", "--test", "sim", "--", "--nocapture", test],
+        ["cargo", "test", "--test", "sim", "--", "--nocapture", "--include-ignored", test],
         cwd=sources,
         env=os.environ | variables,
         text=True,
