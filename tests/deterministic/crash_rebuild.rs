@@ -35,7 +35,8 @@ fn options() -> Options {
         record_len_max: 3 << 10,
         force_sync: true,
         snapshots_retained: 2,
-        short_segments: None,
+        usual_record_len: usize::MAX,
+        reserve: 0,
         keeps_log_for_learners: false,
         scrub_interval: None,
     }

@@ -285,9 +285,11 @@ impl World {
             record_len_max: RECORD_LEN_MAX,
             snapshots_retained: SNAPSHOTS_RETAINED,
             keeps_log_for_learners: self.plan.is_ensemble(),
+            usual_record_len: USUAL_RECORD_LEN,
+            reserve: SESSION_RESERVE_BYTES,
             ..Default::default()
         }
-        .with_short_segments(USUAL_RECORD_LEN, SESSION_RESERVE_BYTES)
+        .checked()
     }
 
     pub fn replica_options(&self, seed: u64) -> Options {

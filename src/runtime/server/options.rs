@@ -200,8 +200,13 @@ impl Options {
                 history_records_max: member.map_or(0, |member| member.history.count_max),
                 history_bytes_max: member.map_or(0, |member| member.history.bytes_max),
             },
-            log: storage::engine::Options { keeps_log_for_learners: member.is_some(), ..self.storage.clone() }
-                .with_short_segments(USUAL_RECORD_LEN, LOG_SPACE_EXTRA_BYTES),
+            log: storage::engine::Options {
+                keeps_log_for_learners: member.is_some(),
+                usual_record_len: USUAL_RECORD_LEN,
+                reserve: LOG_SPACE_EXTRA_BYTES,
+                ..self.storage.clone()
+            }
+            .checked(),
             log_id: self.log_id,
             time_to_forget_promises: member.map_or(Duration::ZERO, |member| member.zab.time_to_forget_promises()),
             archive: self.backup.as_ref().map(|backup| backup.store.clone()),

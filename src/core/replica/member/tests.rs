@@ -55,6 +55,8 @@ struct World {
     paused: BTreeSet<i64>,
     /// The learners whose link to the leader silently drops everything.
     cut: BTreeSet<i64>,
+    /// The learners whose DISKROOM does not reach the leader.
+    unheard: BTreeSet<i64>,
     /// The servers that never finish saving their epochs.
     hanging_saves: BTreeSet<i64>,
     /// Whether the links drop everything on the way to the leader.
@@ -205,6 +207,7 @@ impl World {
             up: (1..=3).collect(),
             paused: BTreeSet::new(),
             cut: BTreeSet::new(),
+            unheard: BTreeSet::new(),
             hanging_saves: BTreeSet::new(),
             is_leader_deaf: false,
             logs: (1..=3).map(|id| (id, (0, u64::MAX / 2))).collect(),
@@ -285,6 +288,12 @@ impl World {
         self.run(50);
     }
 
+    /// Lets the log of learner `id` take nothing more, without the leader's knowledge.
+    fn stall(&mut self, id: i64) {
+        self.unheard.insert(id);
+        self.space(id, 0, false);
+    }
+
     fn perform(&mut self, id: i64) {
         let now = self.now();
         self.servers.get_mut(&id).unwrap().end_turn(now);
@@ -317,6 +326,13 @@ impl World {
                 // Drop the packet if the leader has already closed the connection.
                 Action::ToLeader(..) if self.refused.contains_key(&id) || !self.links.contains_key(&id) => {}
                 Action::ToLeader(..) if self.cut.contains(&id) || self.is_leader_deaf => {}
+                Action::ToLeader(dial, bytes) if self.unheard.contains(&id) => {
+                    let (mut reader, mut rest) = (PacketReader::new(1 << 20), Vec::new());
+                    reader.push(&bytes);
+                    let packets = std::iter::from_fn(|| reader.next_packet().unwrap());
+                    packets.filter(|it| it.kind != PacketType::DISKROOM).for_each(|it| it.encode(&mut rest));
+                    self.send_to_leader(id, dial, rest);
+                }
                 Action::ToLeader(dial, bytes) => self.send_to_leader(id, dial, bytes.into()),
                 Action::ToLink(link, bytes) => self.send_to_link(link, bytes.into()),
                 Action::CloseLink(link) => {

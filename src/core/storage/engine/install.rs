@@ -5,7 +5,7 @@
 //! cannot conflict with the old log's snapshots.
 
 use super::LogCore;
-use super::interface::{Options, Report};
+use super::interface::Report;
 use super::new_segment::{Rewritten, begin_segment, unused_sequence};
 use super::replaced_files::set_aside;
 use crate::ids::Zxid;
@@ -39,7 +39,7 @@ impl LogCore {
             // current files.
             self.drop_kept(disk)?;
         }
-        match replace(disk, zxid, log_id, &self.options)? {
+        match replace(disk, zxid, log_id)? {
             Rewritten::To(log) => {
                 let had_kept = !self.kept.files.is_empty();
                 self.reopen(disk, &log)?;
@@ -68,9 +68,9 @@ impl LogCore {
 ///
 /// # Errors
 /// If a disk operation fails. The next start then finds either the whole old state, or the snapshot and the new log.
-fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64, options: &Options) -> Result<Rewritten, StorageError> {
+fn replace(disk: &mut dyn Disk, zxid: Zxid, log_id: u64) -> Result<Rewritten, StorageError> {
     let sequence = unused_sequence(disk)?;
-    match begin_segment(disk, sequence, options, log_id, Position::start(log_id, zxid), None) {
+    match begin_segment(disk, sequence, log_id, Position::start(log_id, zxid), None) {
         Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoSpace(error)),
         begun => begun?,
     };

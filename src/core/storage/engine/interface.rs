@@ -38,23 +38,13 @@ pub struct Options {
     /// Whether a purge also keeps as much log as the newest snapshot is long. A returning learner then gets a DIFF
     /// whenever that is the shorter way. A lack of disk space ends this until the next snapshot.
     pub keeps_log_for_learners: bool,
-    /// Allows shorter segments when disk space is low, within these limits. With `None`, every segment has the length
-    /// [`Self::segment_len`].
-    pub short_segments: Option<ShortSegments>,
+    /// Every segment is sized for records with a payload of this many bytes. A longer record gets a longer segment when it
+    /// arrives. So a high `record_len_max` alone takes no space.
+    pub usual_record_len: usize,
+    /// The bytes that even the shortest segment has besides such a record. Segments are short when disk space is low.
+    pub reserve: u64,
     /// The time between two passes of the scrub, or `None` to turn it off. The scrub needs ticks and the time.
     pub scrub_interval: Option<Duration>,
-}
-
-/// Segment limits for a disk with little free space. See [`Options::with_short_segments`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ShortSegments {
-    /// Length of the shortest segment in bytes.
-    pub segment_len_min: u64,
-    /// Every segment is sized to fit records with a payload of this many bytes. A longer record is still accepted, and
-    /// gets a segment that is long enough for it.
-    pub record_len: usize,
-    /// The bytes that every segment has besides.
-    pub reserve: u64,
 }
 
 /// The length of a new segment is at most the free space divided by this number, because a purge frees only whole
@@ -69,7 +59,8 @@ impl Default for Options {
             force_sync: true,
             snapshots_retained: 3,
             keeps_log_for_learners: false,
-            short_segments: None,
+            usual_record_len: usize::MAX,
+            reserve: 0,
             scrub_interval: None,
         }
     }
@@ -82,32 +73,15 @@ impl Options {
     #[must_use]
     pub fn checked(mut self) -> Self {
         self.record_len_max = self.record_len_max.min(RECORD_LEN_MAX);
-        let least = self.segment_len_for_two_records().max(self.segment_len_min());
+        let least = self.segment_len_min();
         self.segment_len = least.max(self.segment_len).min(SEGMENT_LEN_MAX).next_multiple_of(BLOCK_LEN as u64);
         self
     }
 
-    /// Sizes the segments for records of `record_len` bytes, and lets the log create shorter segments when disk space is
-    /// low. Even the shortest segment has space for such a record, plus `besides` spare bytes. So once the next segment
-    /// is allocated, the log has that much space even if the current segment is full.
-    ///
-    /// A longer record gets a longer segment when it arrives. So a high [`Self::record_len_max`] alone takes no space.
-    #[must_use]
-    pub fn with_short_segments(mut self, record_len: usize, besides: u64) -> Self {
-        let record_len = record_len.min(self.record_len_max);
-        self.short_segments = Some(ShortSegments { segment_len_min: 0, record_len, reserve: besides });
-        let segment_len_min = (self.segment_len_for_two_records() + besides).next_multiple_of(BLOCK_LEN as u64);
-        self.short_segments = Some(ShortSegments { segment_len_min, record_len, reserve: besides });
-        self.checked()
-    }
-
-    fn segment_len_for_two_records(&self) -> u64 {
-        (SEGMENT_HEADER_LEN + 2 * self.record_frame_len() + 4 * BLOCK_LEN) as u64
-    }
-
     /// The minimum length of a segment, in bytes.
     pub fn segment_len_min(&self) -> u64 {
-        self.short_segments.map_or(self.segment_len, |short| short.segment_len_min)
+        let two_records = SEGMENT_HEADER_LEN + 2 * self.record_frame_len() + 4 * BLOCK_LEN;
+        (two_records as u64 + self.reserve).next_multiple_of(BLOCK_LEN as u64)
     }
 
     /// Length of a new segment on a disk with `free` bytes available.
@@ -129,14 +103,14 @@ impl Options {
     }
 
     pub(super) fn record_len(&self) -> usize {
-        self.short_segments.map_or(self.record_len_max, |short| short.record_len)
+        self.usual_record_len.min(self.record_len_max)
     }
 
     /// The maximum number of bytes that can be wasted at the end of a segment. Waste has two causes. The next record
     /// may not fit into the remaining space. Also, a batch that is split across two segments needs a second frame
     /// header.
     ///
-    /// If `short_segments` is set, this bound assumes that no record is longer than `short_segments.record_len`. A
+    /// This bound assumes that no record is longer than `usual_record_len`. A
     /// longer record may waste more space. Later batches may then have to wait until one more segment is allocated.
     pub(super) fn waste_max(&self) -> u64 {
         (self.record_frame_len() + 2 * BLOCK_LEN) as u64
@@ -434,7 +408,7 @@ mod tests {
         for record_len_max in [1 << 10, 8 << 20, (8 << 20) + 1, 40_000_000, RECORD_LEN_MAX, usize::MAX] {
             for segment_len in [0, 4 << 20, 16 << 20, 64 << 20, 1 << 30, u64::MAX] {
                 let options = Options { segment_len, record_len_max, ..Options::default() };
-                let options = options.with_short_segments(usual, besides);
+                let options = Options { usual_record_len: usual, reserve: besides, ..options }.checked();
                 let shortest = Options { segment_len: options.segment_len_within(0), ..options.clone() };
                 let cost = batch_cost(usual.min(record_len_max) + RECORD_HEADER_LEN);
                 assert!(cost + besides <= shortest.batch_cost_max(), "{cost}: {options:?}");

@@ -164,7 +164,7 @@ impl LogCore {
             sync_now(disk, current.file)?;
         }
         self.release_next_segment(disk)?;
-        let after = begin_segment(disk, end.sequence + 1, &self.options, self.log_id, end, None)?;
+        let after = begin_segment(disk, end.sequence + 1, self.log_id, end, None)?;
         disk.sync_directory()?;
         let file = self.guard.open(disk, FileKind::Segment(after.sequence))?;
         self.segments.current = Some(OpenSegment::found(file, after.sequence, disk.len(file)?, true));

@@ -72,7 +72,6 @@ use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
     Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, RoomState, ScrubEvent,
-    ShortSegments,
 };
 use self::marker::MarkerWriter;
 use self::purge::Purge;

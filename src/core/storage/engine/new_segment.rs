@@ -8,7 +8,6 @@
 //! The directory holds the whole old log until that rename is durable, and the whole new log afterwards. The obsolete
 //! files are removed only after the rename, and recovery skips any that remain. Acknowledged data is never overwritten.
 
-use super::interface::Options;
 use crate::storage::blocking::{perform_now, remove_if_present, sync_now};
 use crate::storage::disk::{BlockBuf, Disk, DiskError, Operation};
 use crate::storage::error::StorageError;
@@ -43,7 +42,6 @@ pub(super) fn unused_sequence(disk: &mut dyn Disk) -> Result<u64, DiskError> {
 pub(super) fn begin_segment(
     disk: &mut dyn Disk,
     sequence: u64,
-    options: &Options,
     log_id: u64,
     link: Position,
     records: Option<BatchBuilder>,
@@ -62,18 +60,9 @@ pub(super) fn begin_segment(
     remove_if_present(disk, &name)?;
     remove_if_present(disk, NEW_NAME)?;
     disk.sync_directory()?;
-    let needed = (SEGMENT_HEADER_LEN + frame.len()) as u64;
-    // If the lengths of segments follow the room on the volume, the next one gets its length from the plan.
-    let mut len = if options.short_segments.is_some() { needed } else { options.segment_len.max(needed) };
-    let file = match disk.create(NEW_NAME, len) {
-        // The disk has no space for a segment of normal length, so create one that holds only this frame. Later records
-        // go into the next segment, once the disk has space for it.
-        Err(DiskError::Full { .. }) => {
-            len = needed;
-            disk.create(NEW_NAME, len)?
-        }
-        created => created?,
-    };
+    // It holds only this frame, so that the next one gets its length from the plan.
+    let len = (SEGMENT_HEADER_LEN + frame.len()) as u64;
+    let file = disk.create(NEW_NAME, len)?;
     let header = SegmentHeader { log_id, sequence, segment_len: len, zxid_first, previous: link };
     let block = with_header(&header, &frame);
     let write = Operation::Write { offset: 0, block, durable: true };

@@ -39,7 +39,7 @@ impl LogCore {
     /// If a disk operation fails.
     pub fn open(disk: &mut dyn Disk, options: Options, log: &UnrepairedLog, log_id: u64) -> Result<Self, StorageError> {
         let options = options.checked();
-        let RepairedLog { tail, snapshots, kept, leftovers, has_marker } = repair(disk, log, &options)?;
+        let RepairedLog { tail, snapshots, kept, leftovers, has_marker } = repair(disk, log)?;
         let log_id = tail.log_id.unwrap_or(log_id);
         let end = match tail.log_id {
             Some(_) => tail.end,

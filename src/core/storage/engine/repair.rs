@@ -1,6 +1,5 @@
 //! Performs the repairs that recovery has listed, and removes the incomplete files that a crash has left.
 
-use super::interface::Options;
 use super::new_segment::{begin_segment, unused_sequence};
 use super::purge::is_purged;
 use super::replaced_files::{is_kept, set_aside};
@@ -31,7 +30,7 @@ pub(super) struct RepairedLog {
 }
 
 /// Performs the repairs that `log` lists. Renames and removals are durable only after the next directory sync.
-pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options) -> Result<RepairedLog, StorageError> {
+pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLog, StorageError> {
     // Recovery may have relied on new files whose directory entries are not durable yet. These files replace older
     // files, so sync the directory before the older files are removed.
     disk.sync_directory()?;
@@ -39,12 +38,12 @@ pub(super) fn repair(disk: &mut dyn Disk, log: &UnrepairedLog, options: &Options
         epochs::save(disk, epochs.clone().into())?;
     }
     if log.repairs.behind_snapshot.is_some() {
-        let log = begin_after_snapshot(disk, log, options)?;
-        return repair(disk, &log, options);
+        let log = begin_after_snapshot(disk, log)?;
+        return repair(disk, &log);
     }
     if log.repairs.is_partly_copied {
-        let log = end_hot_copy(disk, log, options)?;
-        return repair(disk, &log, options);
+        let log = end_hot_copy(disk, log)?;
+        return repair(disk, &log);
     }
     let mut repaired = clean_up_files(disk, log)?;
     if let Some(zxid) = log.snapshots.installed {
@@ -117,11 +116,7 @@ fn clean_up_files(disk: &mut dyn Disk, log: &UnrepairedLog) -> Result<RepairedLo
 ///
 /// # Errors
 /// If a disk operation fails. The directory is then either unchanged or contains the new segment.
-fn begin_after_snapshot(
-    disk: &mut dyn Disk,
-    old: &UnrepairedLog,
-    options: &Options,
-) -> Result<UnrepairedLog, StorageError> {
+fn begin_after_snapshot(disk: &mut dyn Disk, old: &UnrepairedLog) -> Result<UnrepairedLog, StorageError> {
     let zxid = old.tail.end.zxid;
     let log_id = old.tail.log_id.expect("a log that ends before a snapshot has a segment");
     // Sync the snapshot, because it may have just been copied into this directory. The snapshot is the only copy of the
@@ -131,7 +126,7 @@ fn begin_after_snapshot(
     disk.close(snapshot);
     synced?;
     let sequence = unused_sequence(disk)?;
-    begin_segment(disk, sequence, options, log_id, old.tail.end, None)?;
+    begin_segment(disk, sequence, log_id, old.tail.end, None)?;
     disk.sync_directory()?;
     let UnrepairedLog { tail, mut repairs, .. } = UnrepairedLog::reread(disk, zxid)?;
     repairs.obsolete.extend_from_slice(&old.repairs.obsolete);
@@ -139,10 +134,10 @@ fn begin_after_snapshot(
 }
 
 /// Continues a hot copy in a new segment, after the last record that it has without a gap. Later frames become obsolete.
-fn end_hot_copy(disk: &mut dyn Disk, old: &UnrepairedLog, options: &Options) -> Result<UnrepairedLog, StorageError> {
+fn end_hot_copy(disk: &mut dyn Disk, old: &UnrepairedLog) -> Result<UnrepairedLog, StorageError> {
     let log_id = old.tail.log_id.expect("a hot copy has a segment");
     let sequence = unused_sequence(disk)?;
-    begin_segment(disk, sequence, options, log_id, old.tail.end, None)?;
+    begin_segment(disk, sequence, log_id, old.tail.end, None)?;
     disk.sync_directory()?;
     // The marker goes last, because only it explains the gap.
     remove_if_present(disk, MARKER_NAME)?;

@@ -4,7 +4,7 @@
 //! filled with zeros ([`super::zeroing`]).
 //!
 //! New segments are shorter if disk space is low
-//! ([`Options::with_short_segments`](super::Options::with_short_segments)). The log then grows in smaller steps, and a
+//! ([`Options::reserve`](super::Options::reserve)). The log then grows in smaller steps, and a
 //! snapshot frees space sooner.
 
 use std::collections::BTreeMap;
@@ -238,7 +238,6 @@ impl LogCore {
     /// Creates the next segment file with the length that the plan allows. Returns the file and its length.
     fn create_next(&mut self, disk: &mut dyn Disk, sequence: u64) -> Result<(FileId, u64), DiskError> {
         let (name, shortest) = (segment_name(sequence), self.options.segment_len_min());
-        let is_flexible = self.options.short_segments.is_some();
         let needed = self.frames.queue.front().map_or(0, segment_len_for);
         // If space is low, the first segment may be shorter than the usual minimum. A short segment is better than
         // none: even a client that only reads needs a log write to start its session.
@@ -250,7 +249,6 @@ impl LogCore {
             let Plan { segment_len: Some(planned), unproven, .. } = self.gauge.plan else { break };
             // Sessions need space after a long record, also if it fills the disk.
             let len = if needed > planned { needed + shortest } else { planned }.min(longest).max(least);
-            let unproven = if is_flexible { unproven } else { 0 };
             if unproven == 0 || Folder::Log.takes(disk, len + unproven)? {
                 match disk.create(&name, len) {
                     Err(DiskError::Full { .. }) => {}
@@ -258,7 +256,7 @@ impl LogCore {
                 }
             }
             self.note_no_space(disk, Folder::Log, len + unproven)?;
-            if !is_flexible || len == least {
+            if len == least {
                 break;
             }
             longest = (len / 2).next_multiple_of(BLOCK_LEN as u64);

@@ -125,7 +125,7 @@ impl LogSpace {
         }
         let (admit_through, reported) = (room.admit_through, self.reported.admit_through);
         // When space is scarce, report even a small increase, because it can unblock waiting writes.
-        let is_scarce = options.short_segments.is_some_and(|short| reported < self.consumed + short.segment_len_min);
+        let is_scarce = reported < self.consumed + options.segment_len_min();
         let has_grown = admit_through >= reported + options.segment_len / 16 || is_scarce && admit_through > reported;
         let is_due = mem::take(&mut self.is_report_due);
         let is_revoked = self.copies_on_write && admit_through < reported;
@@ -180,7 +180,7 @@ impl LogCore {
             snapshot_room: coarse(plan.snapshot_room),
             snapshot_len: (self.options.snapshots_retained > 0).then(|| self.estimate()),
             record_len: self.options.record_len(),
-            reserve: self.options.short_segments.map_or(0, |short| short.reserve),
+            reserve: self.options.reserve,
         };
         if let Some(report) = self.space.take_report(room, &self.options) {
             self.reports.push_back(report);

@@ -23,13 +23,19 @@ use crate::storage::snapshot::format::{installed_name, snapshot_name, snapshot_z
 use crate::storage::snapshot::{SnapshotInfo, SnapshotReader, SnapshotSource};
 use crate::time::Instant;
 
+/// The same options, with a reserve that leaves no segment shorter than the others.
+fn of_one_length(options: Options) -> Options {
+    Options { reserve: options.segment_len - options.segment_len_min(), ..options }
+}
+
 fn options() -> Options {
     Options {
         segment_len: 64 << 10,
         record_len_max: 6000,
         force_sync: true,
         snapshots_retained: 2,
-        short_segments: None,
+        usual_record_len: usize::MAX,
+        reserve: 0,
         keeps_log_for_learners: false,
         scrub_interval: None,
     }
@@ -251,7 +257,7 @@ fn an_idle_log_writes_a_marker_so_a_lost_last_frame_is_detected_as_corruption() 
 
 #[test]
 fn space_is_granted_before_use_and_again_when_the_disk_is_no_longer_full() {
-    let mut rig = Rig::new(options());
+    let mut rig = Rig::new(of_one_length(options()));
     rig.disk.set_capacity(Some(200 << 10));
     rig.settle();
     let mut refused = 0;

@@ -8,7 +8,7 @@
 //! either an older snapshot or a log that is complete from the start.
 
 use super::LogCore;
-use super::interface::{Options, Report};
+use super::interface::Report;
 use super::new_segment::{Rewritten, begin_segment};
 use crate::ids::Zxid;
 use crate::storage::blocking::{read_range, remove_if_present};
@@ -33,7 +33,7 @@ impl LogCore {
         match plan(disk, to, known_end)? {
             Plan::Truncate(truncation) => {
                 self.close_for_rewrite(disk)?;
-                match truncation.perform(disk, &self.options)? {
+                match truncation.perform(disk)? {
                     Rewritten::To(log) => {
                         self.reopen(disk, &log)?;
                         self.space.reset();
@@ -113,7 +113,7 @@ impl Truncation {
     ///
     /// # Errors
     /// If a disk operation fails. The log is then either truncated or unchanged.
-    fn perform(self, disk: &mut dyn Disk, options: &Options) -> Result<Rewritten, StorageError> {
+    fn perform(self, disk: &mut dyn Disk) -> Result<Rewritten, StorageError> {
         let Self { to, log_id, sequence, surviving: Surviving { link, records } } = self;
         let mut newer: Vec<String> = Vec::new();
         for entry in disk.list()? {
@@ -123,7 +123,7 @@ impl Truncation {
             newer.iter().try_for_each(|name| remove_if_present(disk, name))?;
             disk.sync_directory()?;
         }
-        match begin_segment(disk, sequence, options, log_id, link, records) {
+        match begin_segment(disk, sequence, log_id, link, records) {
             Err(StorageError::Disk(error @ DiskError::Full { .. })) => return Ok(Rewritten::NoSpace(error)),
             begun => begun?,
         };

@@ -197,7 +197,7 @@ mod tests {
 
     /// The shortest segment has a little more than 8 MiB.
     fn options() -> Options {
-        Options::default().with_short_segments(2 << 20, 4 << 20)
+        Options { usual_record_len: 2 << 20, reserve: 4 << 20, ..Options::default() }
     }
 
     fn with(free: u64, snapshot_len: u64, recent_log: u64) -> Volume {
@@ -232,22 +232,22 @@ mod tests {
 
     #[test]
     fn files_are_given_up_in_one_order() {
+        use GiveUp::{AfterReadBack, Leftovers, LogForOthers, Obsolete, OldestLog, OldestSnapshot};
         let (some, none) = (Files { log: MIB, snapshots: MIB }, Files::default());
         let mut volume = Volume { obsolete: some, for_others: MIB, leftovers: some, older: some, ..with(0, 0, 0) };
         let mut steps = Vec::new();
         while let Some(step) = volume.plan(&options()).give_up {
             match step {
-                GiveUp::Obsolete => volume.obsolete = none,
-                GiveUp::LogForOthers(_) => volume.for_others = 0,
-                GiveUp::Leftovers => volume.leftovers = none,
-                GiveUp::AfterReadBack => volume.is_read_back = true,
-                GiveUp::OldestLog => volume.older.log = 0,
-                GiveUp::OldestSnapshot => volume.older = none,
+                Obsolete => volume.obsolete = none,
+                LogForOthers(_) => volume.for_others = 0,
+                Leftovers => volume.leftovers = none,
+                AfterReadBack => volume.is_read_back = true,
+                OldestLog => volume.older.log = 0,
+                OldestSnapshot => volume.older = none,
             }
             steps.push(step);
         }
         let lacking = 2 * options().segment_len_min();
-        use GiveUp::{AfterReadBack, Leftovers, LogForOthers, Obsolete, OldestLog, OldestSnapshot};
         assert_eq!(steps, [Obsolete, LogForOthers(lacking), Leftovers, AfterReadBack, OldestLog, OldestSnapshot]);
     }
 }

@@ -231,3 +231,16 @@ fn followers_without_memory_stay_while_their_disks_keep_up() {
         assert_eq!(world.serving_states(), [ServingState::Following, ServingState::Following, ServingState::Leading]);
     }
 }
+
+#[test]
+fn writes_wait_at_the_leader_until_the_logs_of_a_quorum_have_space() {
+    let mut world = World::started();
+    let session = world.open_session(3);
+    let before = world.servers[&3].common().log_end();
+    (1..=2).for_each(|id| world.space(id, 5 << 20, false));
+    world.send_create(3, session, "/a");
+    world.run(100);
+    assert_eq!(world.servers[&3].common().log_end(), before, "the write could take from the sessions' reserve");
+    world.space(1, 7 << 20, false);
+    assert!(world.servers[&3].published_version().znode("/a").is_some());
+}

@@ -10,7 +10,7 @@ use ServingState::{Following, Leading};
 fn requests_wait_for_a_quorum_that_is_behind() {
     let mut world = World::started();
     let [remote, local] = [1, 3].map(|id| world.open_session(id));
-    (1..=2).for_each(|id| world.space(id, 0, false));
+    (1..=2).for_each(|id| world.stall(id));
     world.send_create(3, local, "/first");
     let bodies = b"\0\0\0\x01/".to_vec();
     let sync = |_| ShardItem::Write(Write::single(CONNECTION, local, 2, OpCode::SYNC, &bodies));
@@ -31,7 +31,7 @@ fn requests_wait_for_a_quorum_that_is_behind() {
 fn a_bulk_load_survives_a_stall_of_all_followers_disks() {
     let mut world = World::started();
     let session = world.open_session(3);
-    (1..=2).for_each(|id| world.space(id, 0, false));
+    (1..=2).for_each(|id| world.stall(id));
     for number in 1..=300 {
         let (bodies, item) = creation(session, number, &format!("/{number}"), &vec![1; 900 << 10]);
         world.events.push_back((3, Event::Shard(ShardBatch { bodies, items: vec![item] })));

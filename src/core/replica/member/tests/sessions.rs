@@ -161,7 +161,7 @@ fn a_resumed_session_sees_the_write_of_its_old_connection() {
         for (first, second) in PAIRS.into_iter().chain([(1, 1), (2, 2), (3, 3)]) {
             let mut world = World::of_three(role);
             let session = world.open_session(first);
-            (1..=2).for_each(|id| world.space(id, 0, false));
+            (1..=2).for_each(|id| world.stall(id));
             world.send_old_write(first, session);
             world.resume_during_commit(second, session, &format!("{role}: from {first} to {second}"));
         }
@@ -174,7 +174,7 @@ fn a_resumed_local_session_sees_the_write_of_its_old_connection() {
     for (id, rejoins) in [(1, false), (1, true), (2, false), (3, false)] {
         let mut world = World::with_local_sessions("observer");
         let session = world.open_session(id);
-        world.space(2, 0, false);
+        world.stall(2);
         world.send_old_write(id, session);
         if rejoins {
             world.rejoin(id);

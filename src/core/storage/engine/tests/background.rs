@@ -180,7 +180,7 @@ fn a_busy_log_interleaves_snapshot_slices_with_frames() {
 #[test]
 fn a_snapshot_pauses_between_slices_while_clients_write() {
     for (records, is_full, has_rest) in [(1, false, true), (0, false, false), (1000, false, false), (1, true, false)] {
-        let mut rig = Rig::new(Options { segment_len: 8 << 20, ..options() });
+        let mut rig = Rig::new(of_one_length(Options { segment_len: 8 << 20, ..options() }));
         if is_full {
             // There is space for this segment and a snapshot, but not for another segment.
             rig.disk.set_capacity(Some(12 << 20));
@@ -283,7 +283,9 @@ fn background_work_progresses_under_constant_load_with_blocking_writes() {
             is_snapshot_done |= matches!(report, Report::SnapshotDone(_));
         }
     }
-    let history = rig.disk.history();
+    let mut history = rig.disk.history();
+    // The trial before a new segment writes nothing.
+    history.retain(|line| !line.contains(crate::storage::log::format::NEW_NAME));
     let zeros = history.iter().filter(|line| line.starts_with(&format!("write {} ", segment_name(2)))).count();
     let all = (8 << 20) / zeroing::ZERO_SLICE_LEN as usize;
     assert_eq!(zeros, all, "the next segment exists and is zero-filled: {history:?}");

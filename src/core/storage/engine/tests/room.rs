@@ -50,7 +50,7 @@ fn a_volume_that_filled_without_purging_is_freed_once_purging_is_on() {
     assert_eq!((room(&rig).snapshot_len, rig.core.snapshots().len()), (None, 10));
     let (disk, used) = (rig.disk.restart(), rig.disk.used());
     disk.set_capacity(Some(used));
-    let mut rig = Rig::over(disk, options());
+    let mut rig = Rig::over(disk, of_one_length(options()));
     rig.core.handle(Command::Tick);
     rig.settle();
     assert!(rig.disk.used() < used / 2, "{} of {used} bytes are left", rig.disk.used());

@@ -5,7 +5,8 @@ use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
 
 /// Options with short segments. Typical records have up to 1000 bytes, and the longest allowed record has 60,000 bytes.
 fn short() -> Options {
-    Options { segment_len: 1 << 20, record_len_max: 60_000, ..options() }.checked().with_short_segments(1000, 8 << 10)
+    Options { segment_len: 1 << 20, record_len_max: 60_000, usual_record_len: 1000, reserve: 8 << 10, ..options() }
+        .checked()
 }
 
 fn on_disk_of(capacity: u64) -> Rig {
@@ -59,8 +60,8 @@ fn a_small_disk_gets_short_segments_and_purged_space_is_reused() {
     assert!(fill(&mut rig) > 20);
     assert!(segments(&rig).len() > 4, "{:?}", segments(&rig));
     rig.check(rig.next - 1);
-    // After a restart, recovery reads the existing short segments, even if the `short_segments` option is now off.
-    for options in [short(), Options { short_segments: None, ..short() }] {
+    // After a restart, recovery reads the existing short segments, even if the options now call for longer ones.
+    for options in [short(), Options { usual_record_len: usize::MAX, ..short() }] {
         Rig::over(rig.disk.restart(), options).check(rig.next - 1);
     }
     rig.disk.set_capacity(Some(rig.disk.used() + (64 << 10)));
