@@ -13,7 +13,7 @@ impl Leader {
         for link in self.links.values_mut() {
             let is_silent = link.pings.front().is_some_and(|(.., sent)| now.since(*sent) >= settings.ticks(1));
             let lags = is_silent || link.lag.is_overdue(now, settings.half_tick());
-            let is_steady = link.is_following() && link.has_acked_up_to_date && link.disk_room > 0 && !lags;
+            let is_steady = link.is_following() && link.has_acked_up_to_date && link.disk_room.record_len > 0 && !lags;
             link.steady_since = is_steady.then(|| link.steady_since.unwrap_or(now));
         }
     }
