@@ -285,7 +285,7 @@ fn background_work_progresses_under_constant_load_with_blocking_writes() {
     }
     let mut history = rig.disk.history();
     // The trial before a new segment writes nothing.
-    history.retain(|line| !line.contains(crate::storage::log::format::NEW_NAME));
+    history.retain(|line| !line.contains(NEW_NAME));
     let zeros = history.iter().filter(|line| line.starts_with(&format!("write {} ", segment_name(2)))).count();
     let all = (8 << 20) / zeroing::ZERO_SLICE_LEN as usize;
     assert_eq!(zeros, all, "the next segment exists and is zero-filled: {history:?}");
