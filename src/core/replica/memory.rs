@@ -29,7 +29,7 @@ pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
 
 /// The quota of a server with a memory `limit`, unless the operator has `configured` another one.
 pub fn quota(configured: Option<u64>, limit: u64) -> u64 {
-    configured.unwrap_or(MemoryPlan::of(limit).quota)
+    configured.unwrap_or_else(|| MemoryPlan::of(limit).quota)
 }
 
 /// The resident bytes above which a server with a memory `limit` is about to run out.

@@ -557,7 +557,7 @@ impl Following {
     /// Whether this member is taking a snapshot, or could. It takes none while it synchronizes, and finishes none that is
     /// ahead of its log.
     pub(crate) fn can_snapshot(&self, common: &Common) -> bool {
-        let zxid = common.snapshots().running().or(self.is_serving().then(|| common.pipeline().view().zxid()));
+        let zxid = common.snapshots().running().or_else(|| self.is_serving().then(|| common.pipeline().view().zxid()));
         zxid.is_some_and(|zxid| zxid <= common.log_end() || self.backlog.ungranted_bytes(common) == 0)
     }
 
