@@ -30,6 +30,8 @@ pub struct Rot {
     aside: Option<(DiskState, Vec<Flip>)>,
     /// Whether a failure of the disk has interrupted the setting aside.
     is_interrupted: bool,
+    /// How many files were aside when it last started after that.
+    files_aside: usize,
 }
 
 struct Flip {
@@ -49,6 +51,10 @@ impl Rot {
 
 fn sector_at(bytes: &[u8], offset: usize) -> Option<&[u8]> {
     bytes.chunks(SECTOR_LEN).nth(offset / SECTOR_LEN)
+}
+
+fn count_damaged(device: &SimDisk) -> usize {
+    device.files().keys().filter(|name| is_damaged(name)).count()
 }
 
 /// Undoes the flips that still exist, in the files whose names have got this suffix.
@@ -148,7 +154,10 @@ impl World {
 
     /// Call this when recovery has succeeded.
     pub fn note_recovery(&mut self, server: usize) {
-        self.servers[server].rot.is_interrupted = false;
+        let own = &mut self.servers[server];
+        if std::mem::take(&mut own.rot.is_interrupted) {
+            own.rot.files_aside = count_damaged(&own.device);
+        }
     }
 
     /// The operator gives a server that does not start sound copies of its files. Returns whether any was damaged.
@@ -176,6 +185,10 @@ impl World {
         let has_damaged_epochs = matches!(salvage::saved_epochs(&mut self.servers[server].device.clone()), Ok(None));
         if self.servers[server].rot.is_interrupted || has_damaged_epochs {
             return self.repair_later(server);
+        }
+        // It has given them up, because a leader's data did not fit beside them.
+        if count_damaged(&self.servers[server].device) < self.servers[server].rot.files_aside {
+            return;
         }
         if self.needs_repair(server) {
             self.crash(server, Crash::Kill);

@@ -1138,7 +1138,7 @@ impl World {
                         process.logged_since_snapshot = 0;
                     }
                     process.is_full = full;
-                    process.was_limited |= room.snapshot_room < u64::MAX / 2;
+                    process.was_limited |= room.snapshot_room.min(room.spare) < u64::MAX / 2;
                     self.ledger.may_refuse_writes |= full;
                     if self.plan.volume.is_some() {
                         self.trace(|| format!("server {server} has {room:?}"));

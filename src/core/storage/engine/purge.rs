@@ -173,10 +173,13 @@ impl LogCore {
         }
     }
 
-    /// The leftovers that may go early. Damaged files may, once a leader has sent data: it has every committed write.
+    /// The leftovers that may go early. Damaged files may if a leader has sent data, because it has every committed write.
+    /// Until this server has taken a snapshot of that data, they are its last resort, and go only if nothing else helps.
     pub(super) fn dispensable_leftovers(&self) -> impl Iterator<Item = &String> {
-        let has_data = self.frames.durable.zxid > Zxid::ZERO || self.snapshots.is_installing();
-        self.purge.leftovers.iter().filter(move |name| has_data || !is_damaged(name))
+        let has_data = self.frames.durable.zxid > Zxid::ZERO;
+        let may_go =
+            self.gauge.has_failed_snapshot() || has_data && (self.snapshots.on_disk.len() > 1 || self.space.is_full());
+        self.purge.leftovers.iter().filter(move |name| may_go || !is_damaged(name))
     }
 
     fn choose_snapshots(&mut self) {

@@ -67,6 +67,10 @@ impl RoomGauge {
         self.is_due
     }
 
+    pub(super) const fn has_failed_snapshot(&self) -> bool {
+        self.experience.failed_len > 0
+    }
+
     pub(super) const fn tick(&mut self, is_full: bool) {
         self.is_due = true;
         self.doubts_limits |= is_full || self.plan.is_short;
