@@ -228,7 +228,7 @@ impl Drop for Server {
     }
 }
 
-const WORKLOADS: [&str; 12] = [
+const WORKLOADS: [&str; 13] = [
     "get",
     "set",
     "create",
@@ -236,6 +236,7 @@ const WORKLOADS: [&str; 12] = [
     "exists",
     "children",
     "mix",
+    "list-mix",
     "multi",
     "ephemeral",
     "session",
@@ -267,6 +268,20 @@ fn every_workload_succeeds_and_cleans_up() {
         assert_eq!(server.tells("zk_znode_count"), before, "{workload} has left znodes");
         assert_eq!(server.tells("zk_ephemerals_count"), 0, "{workload} has left ephemerals");
         assert_eq!(server.tells("zk_global_sessions"), 0, "{workload} has left sessions");
+    }
+}
+
+#[test]
+fn the_list_mix_has_its_shares() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let server = Server::start(folder.path());
+    let hosts = format!("127.0.0.1:{}", server.port);
+    let words = ["list-mix", "--server", &hosts, "--warm-up", "0", "--connections", "2", "--keys", "10", "--duration"];
+    let ran = long_enough(10_000, |duration| bench(&[&words[..], &[duration]].concat()));
+    assert_eq!(ran.code, Some(0), "{}", ran.stderr);
+    for (op, percent) in [("children", 45.0), ("get", 45.0), ("set", 8.0), ("create", 1.0), ("delete", 1.0)] {
+        let share = 100.0 * number(&ran.run["by_operation"][op]["operations"]) / number(&ran.run["operations"]);
+        assert!((share - percent).abs() < 0.5 * f64::sqrt(percent), "{op}: {share}");
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 
 use super::keys::Distribution;
 use super::op::Op;
+use super::template::DIGITS;
 use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::units::{count_in, parse_duration, parse_rate};
 
@@ -121,6 +122,9 @@ pub(super) enum Workload {
     Children,
     /// getData and setData of keys; --write-percent sets the share of writes
     Mix,
+    /// RaftKeeper's mix: 45 % getChildren2 of one znode with 100 names of 50 bytes, 45 % getData and 8 % setData of keys,
+    /// 1 % create and 1 % delete
+    ListMix,
     /// multi with --multi-ops setData operations; each multi counts as one operation
     Multi,
     /// Alternating create and delete of ephemeral znodes
@@ -155,6 +159,7 @@ impl Workload {
             Self::Exists => &[Op::Exists],
             Self::Children => &[Op::Children],
             Self::Mix => &[Op::Get, Op::Set],
+            Self::ListMix => &[Op::Get, Op::Set, Op::Create, Op::Delete, Op::Children],
             Self::Multi => &[Op::Multi],
             Self::Ephemeral => &[Op::Create, Op::Delete],
             Self::Session => &[Op::Session],
@@ -167,7 +172,17 @@ impl Workload {
 
     /// Whether the keys must exist before the run.
     pub(super) const fn wants_keys(self) -> bool {
-        matches!(self, Self::Get | Self::Set | Self::Exists | Self::Children | Self::Mix | Self::Multi | Self::Watch)
+        matches!(
+            self,
+            Self::Get
+                | Self::Set
+                | Self::Exists
+                | Self::Children
+                | Self::Mix
+                | Self::ListMix
+                | Self::Multi
+                | Self::Watch
+        )
     }
 
     /// Whether `--outstanding` applies. The other workloads send one request at a time.
@@ -182,7 +197,7 @@ impl Workload {
 
     /// Whether the workload creates znodes below a separate parent per connection.
     pub(super) const fn wants_parents(self) -> bool {
-        matches!(self, Self::Create | Self::Ephemeral | Self::Session)
+        matches!(self, Self::Create | Self::ListMix | Self::Ephemeral | Self::Session)
     }
 }
 
@@ -206,6 +221,16 @@ pub(crate) fn reject_unused_options(matches: &ArgMatches) -> Result<(), clap::Er
     let Some((id, _)) = options.into_iter().find(|&(id, is_used)| !is_used && is_given(id)) else { return Ok(()) };
     let problem = format!("the workload {} does not use --{}: omit it\n", workload.name(), id.replace('_', "-"));
     Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem))
+}
+
+/// The children of the keys.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lists {
+    /// This many keys have children, from the first one on.
+    pub(super) keys: u32,
+    pub(super) children: u32,
+    /// The number of letters before the digits of a child's name.
+    pub(super) letters: usize,
 }
 
 /// The options of one benchmark run.
@@ -369,6 +394,14 @@ impl LoadArgs {
         }
     }
 
+    pub(super) const fn lists(&self) -> Lists {
+        match self.workload {
+            Workload::ListMix => Lists { keys: 1, children: 100, letters: 50 - DIGITS },
+            Workload::Children => Lists { keys: self.key_count(), children: self.children, letters: 1 },
+            _ => Lists { keys: 0, children: self.children, letters: 1 },
+        }
+    }
+
     /// Returns the options of this run as JSON, to be recorded in the result file.
     pub(super) fn to_json(&self) -> Value {
         json!({
@@ -384,7 +417,7 @@ impl LoadArgs {
             "distribution": self.distribution.to_possible_value().map(|value| value.get_name().to_owned()),
             "write_percent": self.write_percent,
             "multi_ops": self.multi_ops,
-            "children": self.children,
+            "children": self.lists().children,
             "watchers": self.watchers,
             "seed": self.seed,
             "root": self.root,

@@ -72,9 +72,14 @@ impl Keys {
         }
     }
 
+    /// A number below 100.
+    pub(super) const fn roll(&mut self) -> u32 {
+        below(&mut self.random, 100)
+    }
+
     /// Returns true with the given probability, in percent.
     pub(super) fn percent(&mut self, percent: u32) -> bool {
-        below(&mut self.random, 100) < percent
+        self.roll() < percent
     }
 }
 

@@ -7,7 +7,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{CreateRequest, PathVersionRequest, PathWatchRequest, SetDataRequest};
 use zoo_core::wire::stat::Stat;
 
-use super::args::{LoadArgs, Workload};
+use super::args::{Lists, LoadArgs, Workload};
 use super::connection::{Connection, Slot};
 use super::keys::Keys;
 use super::op::Op;
@@ -51,8 +51,8 @@ impl Layout {
 
     /// The path template of a key's child. The placeholder `PLACEHOLDERS[1]` marks where the child's number is filled
     /// in.
-    pub(super) fn key_child(&self) -> String {
-        format!("{}/c{}", self.key(), PLACEHOLDERS[1])
+    pub(super) fn key_child(&self, lists: Lists) -> String {
+        format!("{}/{}{}", self.key(), "c".repeat(lists.letters), PLACEHOLDERS[1])
     }
 
     /// The path template of a znode for the delete workload. Placeholder 0 stands for the znode's number.
@@ -118,7 +118,7 @@ pub(super) struct Requests {
     keys: Keys,
     pattern: Pattern,
     write_percent: u32,
-    children: u32,
+    lists: Lists,
     get: Template,
     set: Template,
     exists: Template,
@@ -141,7 +141,7 @@ impl Requests {
             keys: Keys::new(args.distribution, args.key_count(), args.seed, thread, args.threads),
             pattern: layout.pattern.clone(),
             write_percent: args.write_percent,
-            children: args.children,
+            lists: args.lists(),
             get: read(OpCode::GET_DATA, &key, false),
             set: set(&key, &layout.pattern),
             exists: read(OpCode::EXISTS, &key, false),
@@ -187,12 +187,12 @@ impl Requests {
     }
 
     fn check_children(&self, body: &[u8]) -> Result<(), &'static str> {
-        // Each child's name consists of one letter followed by `DIGITS` digits.
-        let names_len = 4 + self.children as usize * (4 + 1 + DIGITS);
-        if body.len() != names_len + Stat::LEN || i32_at(body, 0) as u32 != self.children {
+        let Lists { children, letters, .. } = self.lists;
+        let names_len = 4 + children as usize * (4 + letters + DIGITS);
+        if body.len() != names_len + Stat::LEN || i32_at(body, 0) as u32 != children {
             return Err("wrong children for this key");
         }
-        if i32_at(&body[names_len..], STAT_NUM_CHILDREN) as u32 == self.children {
+        if i32_at(&body[names_len..], STAT_NUM_CHILDREN) as u32 == children {
             Ok(())
         } else {
             Err("wrong numChildren in stat")
@@ -215,6 +215,14 @@ impl Requests {
 
     fn check_create(&self, connection: u32, number: u32, body: &[u8]) -> Result<(), &'static str> {
         check_path(&self.child_head, connection, number, body)
+    }
+
+    /// Creates the connection's znode, or deletes it if it exists.
+    fn create_or_delete(&self, connection: &mut Connection, since: u64) {
+        let (op, template) = if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
+        let slot = Slot { since, key: connection.counter, op };
+        connection.push(template, &[connection.number, connection.counter], slot);
+        connection.step = 1 - connection.step;
     }
 }
 
@@ -241,6 +249,18 @@ impl Work for Requests {
             Workload::Children => (Op::Children, &self.get_children),
             Workload::Mix if self.keys.percent(self.write_percent) => (Op::Set, &self.set),
             Workload::Mix => (Op::Get, &self.get),
+            Workload::ListMix => match self.keys.roll() {
+                0..45 => (Op::Get, &self.get),
+                45..53 => (Op::Set, &self.set),
+                53..55 => {
+                    self.create_or_delete(connection, since);
+                    return true;
+                }
+                _ => {
+                    connection.push(&self.get_children, &[0], Slot { since, key: 0, op: Op::Children });
+                    return true;
+                }
+            },
             Workload::Multi => {
                 self.numbers.iter_mut().for_each(|number| *number = self.keys.next());
                 connection.push(&self.multi, &self.numbers, Slot { since, key: 0, op: Op::Multi });
@@ -256,15 +276,11 @@ impl Work for Requests {
                 return true;
             }
             Workload::Ephemeral => {
-                let (op, template) =
-                    if connection.step == 0 { (Op::Create, &self.create) } else { (Op::Delete, &self.delete) };
-                let slot = Slot { since, key: connection.counter, op };
-                connection.push(template, &[connection.number, connection.counter], slot);
+                self.create_or_delete(connection, since);
                 // Use a new name after each delete. The counter may wrap, because earlier znodes are already deleted.
-                if connection.step == 1 {
+                if connection.step == 0 {
                     connection.counter = (connection.counter + 1) % NUMBER_MAX;
                 }
-                connection.step = 1 - connection.step;
                 return true;
             }
             Workload::Delete
@@ -295,8 +311,8 @@ impl Work for Requests {
     }
 
     fn lost(&mut self, connection: &mut Connection) {
-        // If the session is resumed, its last ephemeral znode may still exist, so continue with a new name.
-        if self.workload == Workload::Ephemeral {
+        // If the session is resumed, its last znode may still exist, so continue with a new name.
+        if matches!(self.workload, Workload::Ephemeral | Workload::ListMix) {
             connection.step = 0;
             connection.counter = (connection.counter + 1) % NUMBER_MAX;
         }

@@ -16,7 +16,7 @@ use zoo_runtime::os::process::cpu_time;
 use zoo_runtime::os::process::limits;
 
 use super::advice::{self, Advice};
-use super::args::{LoadArgs, Workload};
+use super::args::{Lists, LoadArgs, Workload};
 use super::churn::Churn;
 use super::control::Control;
 use super::environment::Environment;
@@ -290,7 +290,7 @@ impl<'a> Runner<'a> {
         Err(Failure::Run(format!("interrupted while creating znodes{left}")))
     }
 
-    /// Creates the workload's keys, which are the znodes that it operates on. For the `children` workload, also creates
+    /// Creates the workload's keys, which are the znodes that it operates on. If the workload lists them, also creates
     /// their children. Returns false without creating anything if `--reuse` is set and the keys already exist.
     fn make_keys(&mut self) -> Result<bool, Failure> {
         let args = self.args;
@@ -304,10 +304,11 @@ impl<'a> Runner<'a> {
         self.batch("creating znodes", Op::Create, &template, tolerated, keys.into(), share(keys, args.threads))?;
         self.check_stop()?;
         let mut total = u64::from(keys);
-        if args.workload == Workload::Children {
-            let template = create(&self.layout.key_child(), &self.layout.pattern, 1, CreateMode::Persistent);
-            let count = u64::from(keys) * u64::from(args.children);
-            let numbers = share_children(keys, args.children, args.threads);
+        let lists = args.lists();
+        if lists.keys > 0 {
+            let template = create(&self.layout.key_child(lists), &self.layout.pattern, 1, CreateMode::Persistent);
+            let count = u64::from(lists.keys) * u64::from(lists.children);
+            let numbers = share_children(lists.keys, lists.children, args.threads);
             self.batch("creating children", Op::Create, &template, tolerated, count, numbers)?;
             self.check_stop()?;
             total += count;
@@ -335,11 +336,11 @@ impl<'a> Runner<'a> {
                 args.data
             )));
         }
-        let last = match args.workload {
-            Workload::Children => format!("{last}/c{:09}", args.children - 1),
-            _ => last,
+        let Lists { keys: parents @ 1.., children, letters } = args.lists() else {
+            return Ok(self.control.get(&last)?.is_some());
         };
-        Ok(self.control.get(&last)?.is_some())
+        let child = format!("{}/{}{:09}", self.layout.key_of(parents - 1), "c".repeat(letters), children - 1);
+        Ok(self.control.get(&last)?.is_some() && self.control.get(&child)?.is_some())
     }
 
     /// Applies the load and measures it.
@@ -491,9 +492,11 @@ impl<'a> Runner<'a> {
     fn remove(&mut self, created: &CreatedZnodes) -> Result<(), Failure> {
         let args = self.args;
         self.screen.show("removing");
-        if args.workload == Workload::Create && created.has_scratch {
+        if matches!(args.workload, Workload::Create | Workload::ListMix) && created.has_scratch {
+            // The mix uses the name at its counter again and again.
+            let in_use = u32::from(args.workload == Workload::ListMix);
             let counts = |worker: &Worker| -> Vec<(u32, u32)> {
-                worker.connections.iter().map(|connection| (connection.number, connection.counter)).collect()
+                worker.connections.iter().map(|connection| (connection.number, connection.counter + in_use)).collect()
             };
             let total = self.workers.iter().flat_map(counts).map(|(_, count)| u64::from(count)).sum();
             let template = delete(&self.layout.child());
@@ -537,22 +540,7 @@ impl<'a> Runner<'a> {
             self.control.delete(&self.layout.scratch)?;
         }
         if created.has_keys && !args.reuse {
-            let keys = args.key_count();
-            if args.workload == Workload::Children {
-                let template = delete(&self.layout.key_child());
-                let count = u64::from(keys) * u64::from(args.children);
-                let numbers = share_children(keys, args.children, args.threads);
-                self.batch("removing children", Op::Delete, &template, ALREADY_DELETED, count, numbers)?;
-            }
-            let template = delete(&self.layout.key());
-            self.batch(
-                "removing znodes",
-                Op::Delete,
-                &template,
-                ALREADY_DELETED,
-                keys.into(),
-                share(keys, args.threads),
-            )?;
+            self.remove_keys()?;
         }
         for path in created.roots.iter().rev().filter(|_| !args.reuse) {
             if !self.control.delete(path)? {
@@ -561,6 +549,18 @@ impl<'a> Runner<'a> {
             }
         }
         Ok(())
+    }
+
+    fn remove_keys(&mut self) -> Result<(), Failure> {
+        let (keys, lists, threads) = (self.args.key_count(), self.args.lists(), self.args.threads);
+        if lists.keys > 0 {
+            let template = delete(&self.layout.key_child(lists));
+            let count = u64::from(lists.keys) * u64::from(lists.children);
+            let numbers = share_children(lists.keys, lists.children, threads);
+            self.batch("removing children", Op::Delete, &template, ALREADY_DELETED, count, numbers)?;
+        }
+        let template = delete(&self.layout.key());
+        self.batch("removing znodes", Op::Delete, &template, ALREADY_DELETED, keys.into(), share(keys, threads))
     }
 
     /// Closes every session of the workers' connections.
