@@ -11,6 +11,7 @@ use zoo_core::storage::apache::export::{Exported, Imported, Target, export};
 use zoo_core::storage::apache::import_record::{self, FolderSummary, Origin};
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::recovery;
+use zoo_core::tree::Tree;
 
 use super::error::{Error, cannot_be};
 use super::guard::ApacheFolder;
@@ -22,7 +23,7 @@ use crate::os::fs::owner;
 use crate::os::fs::read_only::ReadOnlyFolder;
 
 impl DataDir {
-    /// Exports the data, and records that in the `origin` file.
+    /// Exports the data, and records that in the `origin` file. It does not free the tree, so the process should then exit.
     ///
     /// # Errors
     /// If this server's data is in use, damaged or older than Apache's, or the new files cannot be written.
@@ -122,5 +123,9 @@ impl Target for NewFolders {
 
     fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>> {
         create(self.logs(), name)
+    }
+
+    fn dispose(&mut self, tree: Tree) {
+        std::mem::forget(tree);
     }
 }

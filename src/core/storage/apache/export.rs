@@ -9,6 +9,7 @@
 //! record has the snapshot's zxid, so it is the record that Apache keeps. Without it, Apache would keep the first
 //! transaction after the snapshot.
 
+use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use simd_adler32::Adler32;
@@ -90,6 +91,8 @@ pub trait Target {
     fn snapshot(&mut self, name: &str) -> io::Result<Box<dyn Write>>;
     /// Creates a log file.
     fn log(&mut self, name: &str) -> io::Result<Box<dyn Write>>;
+    /// Gets the tree at the end. Freeing it takes longer than writing it, and a process that exits need not do that.
+    fn dispose(&mut self, _tree: Tree) {}
 }
 
 /// The result of an export.
@@ -118,8 +121,17 @@ pub fn export(
     target: &mut dyn Target,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Exported, ExportError> {
-    // Recover first, so that corrupted data is never exported.
-    let Recovered { tree, sessions, snapshot, epochs, .. } = recovery::recover(disk, how, progress)?;
+    let mut imported = imported.filter(|_| how.is_member);
+    let imported_end = imported.as_mut().and_then(|it| folder::log_end(it.logs).ok().flatten()).map(|end| end.zxid);
+    let copyable = imported_end.and_then(|end| recovery::read_end(disk).ok().filter(|(last, _)| *last <= end));
+    // The snapshot is written on the way, so that it is loaded only once. Corrupted data still fails the export.
+    let mut base = None;
+    let mut convert = |tree: &mut Tree, sessions: &BTreeMap<_, _>| {
+        let may_be_copied = copyable.as_ref().is_some_and(|(last, _)| *last == tree.view().zxid());
+        base = (!may_be_copied).then(|| convert_snapshot(tree, sessions, target));
+    };
+    let Recovered { tree, sessions, snapshot, epochs, .. } =
+        recovery::recover_in_steps(disk, how, progress, &mut convert)?;
     let view = tree.view();
     if snapshot.is_none() && view.zxid() == Zxid::ZERO {
         return Err(ExportError::Empty);
@@ -130,22 +142,27 @@ pub fn export(
         _ => {}
     }
     let (zxid, znodes, digest) = (view.zxid(), view.node_count() as u64, view.digest());
-    drop(tree);
     if how.is_member {
         write_epochs(target, &epochs, zxid)?;
     }
+    let exported = |records| Exported { zxid, znodes, sessions: sessions.len() as u64, records, epochs };
+    if let Some(base) = base {
+        target.dispose(tree);
+        return convert_log(disk, base?, target).map(exported);
+    }
+    drop(tree);
     // If possible, copy the files that were imported from Apache, instead of converting this server's snapshot. The
     // snapshot may contain uncommitted changes, which a leader may later tell the Apache server to discard. Apache can
     // discard changes from a log, but not from a snapshot. In the imported files, those changes are still in the log.
-    let copied = match imported.filter(|_| how.is_member && snapshot == Some(zxid)) {
-        Some(imported) => copy_imported(imported, (zxid, digest), how, target, progress)?,
-        None => None,
-    };
-    let records = match copied {
-        Some(records) => records,
-        None => convert(disk, snapshot, how, target, progress)?,
-    };
-    Ok(Exported { zxid, znodes, sessions: sessions.len() as u64, records, epochs })
+    if let Some(imported) = imported
+        && let Some(records) = copy_imported(imported, (zxid, digest), how, target, progress)?
+    {
+        return Ok(exported(records));
+    }
+    let (mut tree, sessions) = recovery::load(disk, zxid, how, progress)?;
+    let base = convert_snapshot(&mut tree, &sessions, target)?;
+    target.dispose(tree);
+    convert_log(disk, base, target).map(exported)
 }
 
 fn write_failed(file: &str) -> impl Fn(io::Error) -> ExportError {
@@ -164,27 +181,22 @@ fn write_epochs(target: &mut dyn Target, epochs: &Epochs, last: Zxid) -> Result<
     Ok(())
 }
 
-/// Converts this server's snapshot and log to Apache's formats, and writes them to `target`. Returns the number of
-/// records after the snapshot.
-fn convert(
-    disk: &mut dyn Disk,
-    snapshot: Option<Zxid>,
-    how: &recovery::Options,
+/// Writes this state as Apache's snapshot, and returns its zxid.
+fn convert_snapshot(
+    tree: &mut Tree,
+    sessions: &BTreeMap<SessionId, i32>,
     target: &mut dyn Target,
-    progress: &mut dyn FnMut(Progress),
-) -> Result<u64, ExportError> {
-    let (mut tree, sessions) = match snapshot {
-        Some(zxid) => recovery::load(disk, zxid, how, progress)?,
-        None => (Tree::new(how.tree), Default::default()),
-    };
-    let version = tree.create_version();
-    let base = version.zxid();
-    let name = format!("snapshot.{:x}", base.0);
-    target
-        .snapshot(&name)
-        .and_then(|mut out| write_snapshot(&mut *out, version, sessions.into_iter().collect()))
-        .map_err(write_failed(&name))?;
-    drop(tree);
+) -> Result<Zxid, ExportError> {
+    let (zxid, sessions) = (tree.view().zxid(), sessions.iter().map(|(id, timeout_ms)| (*id, *timeout_ms)).collect());
+    let name = format!("snapshot.{:x}", zxid.0);
+    let written = target.snapshot(&name).and_then(|mut out| write_snapshot(&mut *out, tree.create_version(), sessions));
+    // Otherwise a replay would keep all that it replaces for that version.
+    tree.reclaim(usize::MAX);
+    written.map(|()| zxid).map_err(write_failed(&name))
+}
+
+/// Writes the log that follows the snapshot at `base`. Returns the number of records after the snapshot.
+fn convert_log(disk: &mut dyn Disk, base: Zxid, target: &mut dyn Target) -> Result<u64, ExportError> {
     let index = LogIndex::read(disk)?;
     let has_base = index.reaches_back_to().is_some_and(|zxid| zxid < base);
     let mut replay = index.replay(if has_base { Zxid(base.0 - 1) } else { base })?;
@@ -210,9 +222,6 @@ fn copy_imported(
     target: &mut dyn Target,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Option<u64>, ExportError> {
-    if !folder::log_end(logs).is_ok_and(|end| end.is_some_and(|end| end.zxid >= last)) {
-        return Ok(None);
-    }
     let options = folder::Options { tree: how.tree, damage: Damage::CutAt(last), trusts_empty: false };
     let found = folder::read(snapshots, logs, &options, progress).ok().flatten().filter(|found| {
         found.loss_warnings.is_empty() && (found.tree.view().zxid(), found.tree.view().digest()) == (last, digest)

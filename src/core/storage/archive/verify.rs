@@ -11,12 +11,13 @@ use super::timeline::{Timeline, check_marker, timelines};
 use crate::ids::Zxid;
 use crate::storage::recovery::{self, Applied};
 use crate::storage::validate::validate;
+use crate::tree::Tree;
 
 /// How often a timeline is read, if the retention removes its oldest objects each time.
 const ATTEMPTS: u32 = 5;
 
 /// What [`verify`] has found so far.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Verified {
     /// The number of snapshots that were loaded.
     pub snapshots: u64,
@@ -28,6 +29,8 @@ pub struct Verified {
     pub problems: Vec<ArchiveError>,
     /// What limits a restore, although a writer can have left it so.
     pub notes: Vec<String>,
+    /// The last tree. Freeing it takes about as long as loading it, and a process that exits need not do that.
+    pub tree: Option<Tree>,
 }
 
 /// Checks a whole archive. It keeps one tree in memory at a time.
@@ -171,6 +174,7 @@ struct Replay<'a> {
 
 impl Replay<'_> {
     fn run(mut self) -> Result<(), ArchiveError> {
+        self.found.tree = None;
         let first = self.timeline.first_zxid().min(self.snapshots.first().copied().unwrap_or(Zxid::MAX));
         for object in Chain::new(self.store, self.timeline, first) {
             match self.found.unless_damaged(object)? {
@@ -181,6 +185,7 @@ impl Replay<'_> {
         }
         self.load_through(Zxid::MAX)?;
         self.validate();
+        self.found.tree = self.applied.map(|applied| applied.tree);
         Ok(())
     }
 

@@ -94,6 +94,16 @@ pub fn recover(
     options: &Options,
     progress: &mut dyn FnMut(Progress),
 ) -> Result<Recovered, StorageError> {
+    recover_in_steps(disk, options, progress, &mut |_, _| {})
+}
+
+/// Like [`recover`], and shows the tree and the sessions to `before_replay` as the snapshot has them.
+pub(super) fn recover_in_steps(
+    disk: &mut dyn Disk,
+    options: &Options,
+    progress: &mut dyn FnMut(Progress),
+    before_replay: &mut dyn FnMut(&mut Tree, &BTreeMap<SessionId, i32>),
+) -> Result<Recovered, StorageError> {
     check_not_set_aside(disk, options)?;
     let index = LogIndex::read(disk)?;
     let Candidates { snapshots, installed, obsolete } = candidates(disk, &index)?;
@@ -101,6 +111,7 @@ pub fn recover(
     let Chosen { start, mut skipped, damaged } = load_newest_valid(disk, &index, &snapshots, options, progress)?;
     let (snapshot, snapshot_len) = (start.log_id.is_some().then_some(start.zxid), start.len);
     let mut applied = Applied::new(start.tree, start.sessions);
+    before_replay(&mut applied.tree, &applied.sessions);
     applied.compares_from = if start.is_fuzzy { Zxid::MAX } else { Zxid::ZERO };
     restore_recent_changes(disk, &index, &mut applied.tree);
     let (mut tail, repairs) = replay_log(disk, &index, start.zxid, options, &mut applied, progress)?;
