@@ -1,12 +1,14 @@
 //! Formats transactions, ACLs and stats as text and as JSON.
 
-use std::fmt::Write;
+use std::borrow::Cow;
+use std::fmt::{Display, Write};
 
-use base64::Engine;
+use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::{Value, json};
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use zoo_core::tree::StatPersisted;
 use zoo_core::wire::acl::{AclList, Perms};
+use zoo_core::wire::op::OpCode;
 use zoo_core::wire::txn::{CreateKind, SubTxn, Txn, TxnRecord};
 use zoo_runtime::admin::iso_time;
 
@@ -106,80 +108,134 @@ fn perms_text(perms: Perms) -> String {
         .collect()
 }
 
-/// Formats a record as JSON. Ids are hexadecimal strings, times are milliseconds, and data is base64.
-pub(super) fn record_json(record: &TxnRecord<'_>, data: Data) -> Value {
-    let header = &record.header;
-    let mut value = json!({
-        "zxid": header.zxid.to_string(),
-        "time_ms": header.time.0,
-        "session": header.session.to_string(),
-        "cxid": header.cxid,
-        "op": header.op.to_string(),
-        "txn": txn_json(&record.txn, data),
-    });
-    if let Some(digest) = record.digest {
-        value["digest"] = json!(format!("{:x}", digest.tree));
-        value["digest_version"] = json!(digest.version);
+/// Serializes a value as its text. A dump has millions of objects, so none of the types below builds a `Value`. Like a
+/// `Value`, they sort their fields.
+struct Text<T>(T);
+
+impl<T: Display> Serialize for Text<T> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        out.collect_str(&self.0)
     }
-    value
 }
 
-fn txn_json(txn: &Txn<'_>, data: Data) -> Value {
-    match txn {
-        Txn::CreateSession { timeout_ms } => json!({ "timeout_ms": timeout_ms }),
-        Txn::CloseSession { paths } => json!({ "paths": paths }),
-        Txn::Create(create) => {
-            let mut value = json!({
-                "path": create.path,
-                "acl": acl_json(&create.acl),
-                "parent_cversion": create.parent_cversion,
-            });
-            match create.kind {
-                CreateKind::Persistent => value["kind"] = json!("persistent"),
-                CreateKind::Ephemeral => value["kind"] = json!("ephemeral"),
-                CreateKind::Container => value["kind"] = json!("container"),
-                CreateKind::Ttl(ttl) => {
-                    value["kind"] = json!("ttl");
-                    value["ttl_ms"] = json!(ttl);
+/// A record of a log. Ids are hexadecimal strings, times are milliseconds, and data is base64.
+pub(super) struct RecordJson<'a> {
+    pub(super) file: &'a str,
+    pub(super) offset: u64,
+    pub(super) record: &'a TxnRecord<'a>,
+    pub(super) data: Data,
+}
+
+impl Serialize for RecordJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let (TxnRecord { header, txn, digest }, mut map) = (self.record, out.serialize_map(None)?);
+        map.serialize_entry("cxid", &header.cxid)?;
+        if let Some(digest) = digest {
+            map.serialize_entry("digest", &format_args!("{:x}", digest.tree))?;
+            map.serialize_entry("digest_version", &digest.version)?;
+        }
+        map.serialize_entry("file", self.file)?;
+        map.serialize_entry("item", "record")?;
+        map.serialize_entry("offset", &self.offset)?;
+        map.serialize_entry("op", &Text(header.op))?;
+        map.serialize_entry("session", &Text(header.session))?;
+        map.serialize_entry("time_ms", &header.time.0)?;
+        map.serialize_entry("txn", &TxnJson(txn, self.data))?;
+        map.serialize_entry("zxid", &Text(header.zxid))?;
+        map.end()
+    }
+}
+
+struct TxnJson<'a>(&'a Txn<'a>, Data);
+
+impl Serialize for TxnJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        #[derive(serde::Serialize)]
+        struct Part<'a> {
+            op: Text<OpCode>,
+            txn: TxnJson<'a>,
+        }
+        let mut map = out.serialize_map(None)?;
+        match self.0 {
+            Txn::CreateSession { timeout_ms } => map.serialize_entry("timeout_ms", timeout_ms)?,
+            Txn::CloseSession { paths } => map.serialize_entry("paths", paths)?,
+            Txn::Create(create) => {
+                let kind = match create.kind {
+                    CreateKind::Persistent => "persistent",
+                    CreateKind::Ephemeral => "ephemeral",
+                    CreateKind::Container => "container",
+                    CreateKind::Ttl(_) => "ttl",
+                };
+                map.serialize_entry("acl", &AclJson(&create.acl))?;
+                put_data(&mut map, create.data, self.1)?;
+                map.serialize_entry("kind", kind)?;
+                map.serialize_entry("parent_cversion", &create.parent_cversion)?;
+                map.serialize_entry("path", &create.path)?;
+                if let CreateKind::Ttl(ttl) = create.kind {
+                    map.serialize_entry("ttl_ms", &ttl)?;
                 }
             }
-            put_data(&mut value, create.data, data);
-            value
+            Txn::Delete { path } => map.serialize_entry("path", path)?,
+            Txn::SetData { path, data, version } => {
+                put_data(&mut map, *data, self.1)?;
+                map.serialize_entry("path", path)?;
+                map.serialize_entry("version", version)?;
+            }
+            Txn::SetAcl { path, acl, version } => {
+                map.serialize_entry("acl", &AclJson(acl))?;
+                map.serialize_entry("aversion", version)?;
+                map.serialize_entry("path", path)?;
+            }
+            Txn::Check { path, version } => {
+                map.serialize_entry("path", path)?;
+                map.serialize_entry("version", version)?;
+            }
+            Txn::Error { err } => {
+                map.serialize_entry("error", &err.0)?;
+                map.serialize_entry("name", &Text(err))?;
+            }
+            Txn::Multi(parts) => {
+                let parts = parts.iter().map(|part| Part { op: Text(part.op), txn: TxnJson(&part.txn, self.1) });
+                map.serialize_entry("parts", &Vec::from_iter(parts))?;
+            }
         }
-        Txn::Delete { path } => json!({ "path": path }),
-        Txn::SetData { path, data: bytes, version } => {
-            let mut value = json!({ "path": path, "version": version });
-            put_data(&mut value, *bytes, data);
-            value
-        }
-        Txn::SetAcl { path, acl, version } => json!({ "path": path, "acl": acl_json(acl), "aversion": version }),
-        Txn::Check { path, version } => json!({ "path": path, "version": version }),
-        Txn::Error { err } => json!({ "error": err.0, "name": err.to_string() }),
-        Txn::Multi(parts) => {
-            let parts: Vec<_> = parts
-                .iter()
-                .map(|part| json!({ "op": part.op.to_string(), "txn": txn_json(&part.txn, data) }))
-                .collect();
-            json!({ "parts": parts })
-        }
+        map.end()
     }
 }
 
-/// Adds the field `data_len` to the JSON object `value`. With `Data::Whole`, also adds the bytes in Base64 as the field
-/// `data`. The added fields are null if `bytes` is `None`.
-pub(super) fn put_data(value: &mut Value, bytes: Option<&[u8]>, data: Data) {
-    value["data_len"] = json!(bytes.map(<[u8]>::len));
+/// Adds the field `data_len`. With `Data::Whole`, also adds the bytes in Base64 as the field `data`. The added fields are
+/// null if `bytes` is `None`.
+pub(super) fn put_data<M: SerializeMap>(map: &mut M, bytes: Option<&[u8]>, data: Data) -> Result<(), M::Error> {
     if data == Data::Whole {
-        value["data"] = json!(bytes.map(|bytes| STANDARD.encode(bytes)));
+        map.serialize_entry("data", &bytes.map(|bytes| Text(Base64Display::new(bytes, &STANDARD))))?;
+    }
+    map.serialize_entry("data_len", &bytes.map(<[u8]>::len))
+}
+
+/// An object with only the fields of [`put_data`].
+pub(super) struct DataJson<'a>(pub(super) Option<&'a [u8]>);
+
+impl Serialize for DataJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let mut map = out.serialize_map(None)?;
+        put_data(&mut map, self.0, Data::Whole)?;
+        map.end()
     }
 }
 
-pub(super) fn acl_json(list: &AclList<'_>) -> Value {
-    let entries = list
-        .iter()
-        .map(|acl| json!({ "scheme": acl.id.scheme, "id": acl.id.id, "perms": perms_text(acl.perms) }))
-        .collect::<Vec<_>>();
-    json!(entries)
+pub(super) struct AclJson<'a>(pub(super) &'a AclList<'a>);
+
+impl Serialize for AclJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        #[derive(serde::Serialize)]
+        struct Entry<'a> {
+            id: Cow<'a, str>,
+            perms: String,
+            scheme: Cow<'a, str>,
+        }
+        let entries = self.0.iter();
+        out.collect_seq(entries.map(|acl| Entry { id: acl.id.id, perms: perms_text(acl.perms), scheme: acl.id.scheme }))
+    }
 }
 
 pub(super) fn stat_text(stat: &StatPersisted) -> String {
@@ -197,26 +253,30 @@ pub(super) fn stat_text(stat: &StatPersisted) -> String {
     )
 }
 
-pub(super) fn stat_json(stat: &StatPersisted) -> Value {
-    json!({
-        "czxid": stat.czxid.to_string(),
-        "mzxid": stat.mzxid.to_string(),
-        "pzxid": stat.pzxid.to_string(),
-        "ctime_ms": stat.ctime.0,
-        "mtime_ms": stat.mtime.0,
-        "version": stat.version,
-        "cversion": stat.cversion,
-        "aversion": stat.aversion,
-        "ephemeral_owner": format!("0x{:x}", stat.ephemeral_owner),
-    })
+pub(super) struct StatJson<'a>(pub(super) &'a StatPersisted);
+
+impl Serialize for StatJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let (stat, mut map) = (self.0, out.serialize_map(None)?);
+        map.serialize_entry("aversion", &stat.aversion)?;
+        map.serialize_entry("ctime_ms", &stat.ctime.0)?;
+        map.serialize_entry("cversion", &stat.cversion)?;
+        map.serialize_entry("czxid", &Text(stat.czxid))?;
+        map.serialize_entry("ephemeral_owner", &format_args!("0x{:x}", stat.ephemeral_owner))?;
+        map.serialize_entry("mtime_ms", &stat.mtime.0)?;
+        map.serialize_entry("mzxid", &Text(stat.mzxid))?;
+        map.serialize_entry("pzxid", &Text(stat.pzxid))?;
+        map.serialize_entry("version", &stat.version)?;
+        map.end()
+    }
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
     use zoo_core::ids::{SessionId, Zxid};
     use zoo_core::time::WallTime;
     use zoo_core::wire::error_code::ErrorCode;
-    use zoo_core::wire::op::OpCode;
     use zoo_core::wire::txn::{CreateTxn, TxnDigest, TxnHeader};
 
     use super::*;
@@ -252,12 +312,13 @@ mod tests {
 
     #[test]
     fn json() {
+        let record_json = |record: &TxnRecord<'_>, data| json!(RecordJson { file: "log.1", offset: 9, record, data });
         let value = record_json(&record(OpCode::CREATE, create(CreateKind::Ttl(5))), Data::Whole);
         assert_eq!(
             value,
             json!({
                 "zxid": "0x3", "time_ms": 1_795_358_808_123_i64, "session": "0x1f", "cxid": 2, "op": "create",
-                "digest": "abc", "digest_version": 2,
+                "digest": "abc", "digest_version": 2, "item": "record", "file": "log.1", "offset": 9,
                 "txn": {
                     "path": "/a b", "acl": [{ "scheme": "world", "id": "anyone", "perms": "cdrwa" }],
                     "parent_cversion": 1, "kind": "ttl", "ttl_ms": 5, "data_len": 3, "data": "aGkK",

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::process::ExitCode;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
 use zoo_core::storage::apache;
@@ -17,7 +18,7 @@ use zoo_runtime::os::fs::live_folder::LiveFolder;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
 use super::args::{InspectArgs, LogCommand, LogDumpArgs};
-use super::describe::{self, Data};
+use super::describe::{self, Data, RecordJson};
 use super::folder::{LogFile, Target};
 use super::{EXIT_CONFIG, EXIT_FAILED, print_error};
 use crate::common::terminal;
@@ -34,6 +35,14 @@ pub(super) fn run(command: &LogCommand) -> ExitCode {
 /// Prints text or JSON, in which the files may have put control characters.
 pub(super) fn print_line(out: &mut impl Write, text: impl fmt::Display) -> io::Result<()> {
     writeln!(out, "{}", terminal::lines(&text.to_string()))
+}
+
+/// Like [`print_line`], and much faster than the text of a `Value`.
+pub(super) fn print_json(out: &mut impl Write, object: &impl Serialize) -> io::Result<()> {
+    let mut line = Vec::with_capacity(512);
+    serde_json::to_writer(&mut line, object)?;
+    line.push(b'\n');
+    out.write_all(terminal::lines(str::from_utf8(&line).expect("JSON is UTF-8")).as_bytes())
 }
 
 /// Flushes the output, reports any error and returns the exit code.
@@ -100,7 +109,7 @@ fn dump(args: &LogDumpArgs, out: &mut impl Write) -> Result<bool, Problem> {
                     return;
                 }
                 written = if args.inspect.json {
-                    print_line(out, item_json(&file, &item, data))
+                    print_item_json(out, &file, &item, data)
                 } else {
                     print_line(out, item_text(&file, &item, data))
                 };
@@ -134,8 +143,8 @@ fn item_text(file: &str, item: &LogItem<'_>, data: Data) -> String {
     }
 }
 
-fn item_json(file: &str, item: &LogItem<'_>, data: Data) -> Value {
-    match item {
+fn print_item_json(out: &mut impl Write, file: &str, item: &LogItem<'_>, data: Data) -> io::Result<()> {
+    let object = match item {
         LogItem::Header(header) => json!({
             "item": "segment",
             "file": file,
@@ -153,20 +162,21 @@ fn item_json(file: &str, item: &LogItem<'_>, data: Data) -> Value {
             "zxid_first": header.zxid_first.to_string(),
             "zxid_last": header.zxid_last.to_string(),
         }),
-        LogItem::Record(record) => {
-            let mut value = match TxnRecord::decode(record.payload) {
-                Ok(txn) => describe::record_json(&txn, data),
-                Err(error) => json!({ "zxid": record.zxid.to_string(), "undecodable": error.to_string() }),
-            };
-            value["item"] = json!("record");
-            value["file"] = json!(file);
-            value["offset"] = json!(record.offset);
-            value
-        }
+        LogItem::Record(found) => match TxnRecord::decode(found.payload) {
+            Ok(record) => return print_json(out, &RecordJson { file, offset: found.offset, record: &record, data }),
+            Err(error) => json!({
+                "item": "record",
+                "file": file,
+                "offset": found.offset,
+                "zxid": found.zxid.to_string(),
+                "undecodable": error.to_string(),
+            }),
+        },
         LogItem::Unused { offset } => json!({ "item": "unused", "file": file, "offset": offset }),
         LogItem::Torn { offset, len } => json!({ "item": "torn", "file": file, "offset": offset, "len": len }),
         LogItem::Damaged { offset, what } => json!({ "item": "damaged", "file": file, "offset": offset, "what": what }),
-    }
+    };
+    print_json(out, &object)
 }
 
 /// The result of scanning one segment.
@@ -315,6 +325,8 @@ fn verify_own(folder: &Path, disk: &mut LiveFolder) -> Result<Verified, String> 
     if is_digest_checked {
         let how = recovery::Options { is_member: false, ..recovery::Options::default() };
         let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(|error| error.to_string())?;
+        // The process exits next, and freeing would take about as long as loading.
+        std::mem::forget(recovered.tree);
         if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
             return Err(digests_differ(mismatches, first));
         }
@@ -357,6 +369,7 @@ fn verify_apache(folder: &Path) -> Result<Verified, String> {
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;
     let Some(found) = found else { return Ok(Verified { records, is_digest_checked: false, gap }) };
+    std::mem::forget(found.tree);
     if let Some(doubt) = found.loss_warnings.first() {
         return Err(doubt.clone());
     }

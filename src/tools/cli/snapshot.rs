@@ -3,16 +3,18 @@
 use std::io::{self, Write};
 use std::process::ExitCode;
 
+use serde::ser::{Serialize, SerializeMap, Serializer};
 use serde_json::{Value, json};
 use zoo_core::storage::dump::SnapshotItem;
 use zoo_core::storage::image::ImageRecord;
 use zoo_core::storage::snapshot::SnapshotInfo;
+use zoo_core::tree::StatPersisted;
 use zoo_core::wire::session_key::SessionKey;
 
 use super::args::{InspectArgs, SnapshotCommand, SnapshotDumpArgs};
-use super::describe::{self, Data};
+use super::describe::{self, AclJson, Data, StatJson};
 use super::folder::Target;
-use super::log::{Problem, finish, print_line};
+use super::log::{Problem, finish, print_json, print_line};
 
 /// The number by which a znode refers to the open ACL (`world:anyone`). Snapshots do not store that ACL itself.
 const OPEN_LIST: u32 = u32::MAX;
@@ -39,7 +41,7 @@ pub(super) fn dump(args: &SnapshotDumpArgs, out: &mut impl Write) -> Result<bool
         .scan(&mut disk, &mut |item| {
             if written.is_ok() && !matches!(item, SnapshotItem::Frame { .. }) {
                 written = if args.inspect.json {
-                    print_line(out, item_json(&file, &item, data))
+                    print_item_json(out, &file, &item, data)
                 } else {
                     print_line(out, item_text(&file, &item, data))
                 };
@@ -93,8 +95,31 @@ fn info_json(file: &str, info: &SnapshotInfo) -> Value {
     })
 }
 
-fn item_json(file: &str, item: &SnapshotItem<'_>, data: Data) -> Value {
-    match item {
+struct ZnodeJson<'a> {
+    path: &'a str,
+    bytes: Option<&'a [u8]>,
+    list: u32,
+    stat: &'a StatPersisted,
+    data: Data,
+}
+
+impl Serialize for ZnodeJson<'_> {
+    fn serialize<S: Serializer>(&self, out: S) -> Result<S::Ok, S::Error> {
+        let mut map = out.serialize_map(None)?;
+        describe::put_data(&mut map, self.bytes, self.data)?;
+        map.serialize_entry("item", "znode")?;
+        match self.list {
+            OPEN_LIST => map.serialize_entry("list", "open")?,
+            number => map.serialize_entry("list", &number)?,
+        }
+        map.serialize_entry("path", self.path)?;
+        map.serialize_entry("stat", &StatJson(self.stat))?;
+        map.end()
+    }
+}
+
+fn print_item_json(out: &mut impl Write, file: &str, item: &SnapshotItem<'_>, data: Data) -> io::Result<()> {
+    let object = match item {
         SnapshotItem::Header { info, log_id } => {
             let mut value = info_json(file, info);
             value["log_id"] = json!(format!("{log_id:016x}"));
@@ -110,19 +135,17 @@ fn item_json(file: &str, item: &SnapshotItem<'_>, data: Data) -> Value {
             json!({ "item": "session_key", "list": number })
         }
         SnapshotItem::Record(ImageRecord::List { number, list }) => {
-            json!({ "item": "list", "list": number, "acl": describe::acl_json(list) })
+            json!({ "item": "list", "list": number, "acl": AclJson(list) })
         }
         SnapshotItem::Record(ImageRecord::Znode { path, data: bytes, list, stat }) => {
-            let list = if *list == OPEN_LIST { json!("open") } else { json!(list) };
-            let mut value = json!({ "item": "znode", "path": path, "list": list, "stat": describe::stat_json(stat) });
-            describe::put_data(&mut value, *bytes, data);
-            value
+            return print_json(out, &ZnodeJson { path, bytes: *bytes, list: *list, stat, data });
         }
         SnapshotItem::Whole { len } => json!({ "item": "whole", "file": file, "len": len }),
         SnapshotItem::Damaged { offset, what } => {
             json!({ "item": "damaged", "file": file, "offset": offset, "what": what })
         }
-    }
+    };
+    print_json(out, &object)
 }
 
 pub(super) fn verify(args: &InspectArgs, out: &mut impl Write) -> Result<bool, Problem> {

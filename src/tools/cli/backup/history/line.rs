@@ -11,7 +11,7 @@ use zoo_runtime::admin::wire::merged;
 
 use super::lifetimes::Action;
 use crate::cli::backup::common::utc;
-use crate::cli::describe::{self, Data};
+use crate::cli::describe::{self, AclJson, DataJson};
 use crate::common::output::Output;
 
 /// A state that `backup extract` can select.
@@ -69,12 +69,8 @@ impl Content {
     pub(super) fn to_json(&self) -> Value {
         match self {
             Self::Absent => Value::Null,
-            Self::Acl(list) => json!({ "acl": describe::acl_json(list) }),
-            Self::Data(bytes) => {
-                let mut json = json!({});
-                describe::put_data(&mut json, bytes.as_deref(), Data::Whole);
-                json
-            }
+            Self::Acl(list) => json!({ "acl": AclJson(list) }),
+            Self::Data(bytes) => json!(DataJson(bytes.as_deref())),
         }
     }
 }
