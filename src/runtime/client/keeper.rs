@@ -1,6 +1,5 @@
 //! The client's methods that use ClickHouse Keeper's extensions if the server has them, and ordinary requests if not.
 
-use std::collections::VecDeque;
 use std::iter;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
@@ -12,16 +11,20 @@ use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::jute::{DecodeError, Reader};
 use zoo_core::wire::keeper::{FEATURE_FLAGS_PATH, Features, SubtreeRequest};
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::request::{CreateRequest, PathWatchRequest};
-use zoo_core::wire::stat::Stat;
+use zoo_core::wire::request::CreateRequest;
 
+use super::bulk::delete_bytes;
 use super::error::{Error, ErrorKind};
 use super::handle::Client;
 use super::multi::Op;
 use super::ops::{decode_data, decode_strings, none_if};
+use super::walk::{Order, Plan, Walk};
 
 /// The default number of operations per multi, as in Apache's `ZKUtil.deleteInBatch`.
 const BATCH_LEN: NonZeroUsize = NonZeroUsize::new(1000).unwrap();
+
+/// A batch of long paths is cut short, so that it fits into the default `jute.maxbuffer`.
+const BATCH_BYTES_MAX: usize = 1_000_000;
 
 /// A znode's path, and the zxid of its creation.
 type Found = (String, Zxid);
@@ -67,7 +70,7 @@ impl Client {
         match listed {
             Some(paths) => Ok(paths.iter().map(|path| self.shared.servers.client_path(path).to_owned()).collect()),
             None => {
-                let all = self.walk(path, &[ErrorCode::NO_NODE, ErrorCode::NO_AUTH])?;
+                let all = self.list_subtree(path, Some(ErrorCode::NO_AUTH))?;
                 Ok(all.into_iter().skip(1).map(|(path, _)| path).collect())
             }
         }
@@ -100,7 +103,7 @@ impl Client {
     /// one. Without the extensions, that can go unnoticed during the last round trip.
     pub fn delete_in_batches(&self, path: &str, batch_len: NonZeroUsize) -> Result<(), Error> {
         let all = loop {
-            match self.walk(path, &[ErrorCode::NO_NODE]) {
+            match self.list_subtree(path, None) {
                 Err(error) if error.code() == Some(ErrorCode::SYSTEM_ERROR) => {
                     if !self.delete_by_pages(error.path().unwrap_or(path), batch_len)? {
                         return Err(error);
@@ -112,28 +115,31 @@ impl Client {
         let can_check = self.server_has(Features::CHECK_STAT).map_err(|kind| Error::new("delete", Some(path), kind))?;
         // Each delete then comes with a check.
         let len = if can_check { batch_len.get().div_ceil(2) } else { batch_len.get() };
-        all.rchunks(len).try_for_each(|batch| self.delete_found(&all[0], batch, can_check))
+        let mut rest = &all[..];
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fits = |(path, _): &&Found| {
+                bytes += delete_bytes(self, path);
+                bytes <= BATCH_BYTES_MAX
+            };
+            let len = rest.iter().rev().take(len).take_while(fits).count().max(1);
+            let (before, batch) = rest.split_at(rest.len() - len);
+            self.delete_found(&all[0], batch, can_check)?;
+            rest = before;
+        }
+        Ok(())
     }
 
     /// Deletes a batch from its end, unless one of its znodes or the `top` of the subtree has been created again.
     fn delete_found(&self, top: &Found, batch: &[Found], can_check: bool) -> Result<(), Error> {
-        self.sync(&top.0)?;
-        let ask = |(path, _): &Found| {
-            self.on_path("delete", path, |at| {
-                let request = PathWatchRequest { path: at.into(), watch: false };
-                self.submit(OpCode::EXISTS, None, &|out| request.encode(out))
-            })
-        };
         let asked = || iter::once(top).chain(batch.iter().rev());
-        let (tickets, mut ops) = (asked().map(ask).collect::<Result<Vec<_>, _>>()?, Vec::new());
-        for (index, ((path, czxid), ticket)) in asked().zip(tickets).enumerate() {
-            let failed = |kind| Error::new("multi: delete", Some(path), kind);
-            let stat = ticket.wait().and_then(|body| Ok(Stat::decode(&mut Reader::new(&body))?));
-            match none_if(ErrorCode::NO_NODE, stat).map_err(failed)? {
-                None => {}
-                Some(stat) if stat.czxid != *czxid => return Err(failed(ErrorCode::BAD_VERSION.into())),
-                Some(_) => {
-                    ops.extend(can_check.then(|| Op::check_same(path, *czxid)));
+        let (stats, mut ops) = (self.present_stats(asked().map(|(path, _)| path.as_str()))?, Vec::new());
+        for (index, ((path, czxid), stat)) in asked().zip(stats).enumerate() {
+            match stat.and_then(|stat| if stat.czxid == *czxid { Ok(()) } else { Err(ErrorCode::BAD_VERSION) }) {
+                Err(ErrorCode::NO_NODE) => {}
+                Err(code) => return Err(Error::new("multi: delete", Some(path), code)),
+                Ok(()) => {
+                    ops.extend(can_check.then(|| Op::check_same(path, *czxid, None)));
                     ops.extend((index > 0).then(|| Op::delete(path, None)));
                 }
             }
@@ -159,16 +165,14 @@ impl Client {
         }
     }
 
-    /// Lists `root` and its descendants with one request each. Omits the descendants that fail with a `skipped` error.
-    fn walk(&self, root: &str, skipped: &[ErrorCode]) -> Result<Vec<Found>, Error> {
-        let (mut open, mut all) = (VecDeque::from([root.to_owned()]), Vec::new());
-        while let Some(path) = open.pop_front() {
-            let (names, stat) = match self.children_and_stat(&path) {
-                Err(error) if path != root && error.code().is_some_and(|code| skipped.contains(&code)) => continue,
-                listed => listed?,
-            };
-            open.extend(names.iter().map(|name| format!("{}/{name}", path.trim_end_matches('/'))));
-            all.push((path, stat.czxid));
+    /// Lists `top` and its descendants, level by level. Omits the descendants that fail with the `skipped` error.
+    fn list_subtree(&self, top: &str, skipped: Option<ErrorCode>) -> Result<Vec<Found>, Error> {
+        let (mut walk, mut all) = (Walk::new(self, top, Plan::new(Order::BreadthFirst)), Vec::new());
+        while let Some(visit) = walk.visit()? {
+            match visit.stat() {
+                Err(error) if visit.path != top && error.code() == skipped => {}
+                stat => all.push((visit.path, stat?.czxid)),
+            }
         }
         Ok(all)
     }
@@ -186,7 +190,7 @@ impl Client {
         self.server_has(feature)?.then(|| self.call(op, None, |out| request.encode(out), decode)).transpose()
     }
 
-    fn server_has(&self, feature: Features) -> Result<bool, ErrorKind> {
+    pub(super) fn server_has(&self, feature: Features) -> Result<bool, ErrorKind> {
         let known = Arc::clone(&self.shared.state().features);
         if let Some(features) = known.get() {
             return Ok(features.contains(feature));

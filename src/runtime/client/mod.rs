@@ -4,6 +4,7 @@
 //! thread reads the responses (module `connection`). The module `shared` holds the state that both sides use.
 
 mod builder;
+pub mod bulk;
 mod connect_string;
 mod connection;
 mod error;
@@ -21,6 +22,7 @@ pub mod sasl;
 mod shared;
 mod stream;
 mod unchanged;
+pub mod walk;
 mod watches;
 
 pub use builder::Builder;

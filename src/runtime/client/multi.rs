@@ -47,7 +47,7 @@ enum Action<'a> {
     Set { data: &'a [u8], version: i32 },
     Delete { version: i32 },
     Check { version: i32 },
-    CheckSame { czxid: Zxid },
+    CheckSame { czxid: Zxid, aversion: i32 },
 }
 
 impl<'a> Op<'a> {
@@ -87,9 +87,10 @@ impl<'a> Op<'a> {
         Self { path, action: Action::Check { version: expected_version.unwrap_or(ANY_VERSION) } }
     }
 
-    /// Fails the multi unless the znode is the one that was created at `czxid`. It needs Keeper's `checkStat`.
-    pub(super) const fn check_same(path: &'a str, czxid: Zxid) -> Self {
-        Self { path, action: Action::CheckSame { czxid } }
+    /// Fails the multi unless the znode is the one that was created at `czxid`, with this version of its ACL. It
+    /// needs Keeper's `checkStat`.
+    pub(super) fn check_same(path: &'a str, czxid: Zxid, aversion: Option<i32>) -> Self {
+        Self { path, action: Action::CheckSame { czxid, aversion: aversion.unwrap_or(ANY_VERSION) } }
     }
 
     fn to_request(&self, servers: &ConnectString) -> Result<MultiOp<'_>, InvalidPath> {
@@ -104,9 +105,9 @@ impl<'a> Op<'a> {
             }
             Action::Delete { version } => MultiOp::Delete(PathVersionRequest { path: path()?, version }),
             Action::Check { version } => MultiOp::Check(PathVersionRequest { path: path()?, version }),
-            Action::CheckSame { czxid } => {
+            Action::CheckSame { czxid, aversion } => {
                 let request = PathVersionRequest { path: path()?, version: ANY_VERSION };
-                MultiOp::KeeperWrite(KeeperWrite::CheckStat(request, Box::new(Stat { czxid, ..ANY_STAT })))
+                MultiOp::KeeperWrite(KeeperWrite::CheckStat(request, Box::new(Stat { czxid, aversion, ..ANY_STAT })))
             }
         })
     }

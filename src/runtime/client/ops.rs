@@ -359,7 +359,7 @@ pub(super) fn decode_data(body: &mut Reader<'_>) -> Result<NullableData, DecodeE
     Ok((body.buffer()?.map(<[u8]>::to_vec), Stat::decode(body)?))
 }
 
-fn decode_children(body: &mut Reader<'_>) -> Result<(Vec<String>, Stat), DecodeError> {
+pub(super) fn decode_children(body: &mut Reader<'_>) -> Result<(Vec<String>, Stat), DecodeError> {
     Ok((decode_strings(body)?, Stat::decode(body)?))
 }
 

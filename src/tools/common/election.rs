@@ -12,7 +12,7 @@ use zoo_runtime::admin::health::Health;
 use zoo_runtime::client::{Builder, HostPort, four_letter_command};
 use zoo_runtime::tls::Connector;
 
-use super::logging::print_error;
+use super::progress;
 
 /// With the default settings, Apache's members notice a silent leader after 10 s.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(15);
@@ -50,7 +50,7 @@ impl Refuser {
         static NOTICE: Once = Once::new();
         if self == Self::Leaderless && (SILENCE_MAX..max).contains(&waited) {
             let max = humantime::format_duration(max);
-            NOTICE.call_once(|| print_error(format_args!("zoo-server: waiting up to {max} for a leader")));
+            NOTICE.call_once(|| progress::report(format_args!("zoo-server: waiting up to {max} for a leader")));
         }
         self != Self::Other && waited < max
     }

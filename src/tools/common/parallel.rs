@@ -10,7 +10,7 @@ use super::progress::ProgressLine;
 /// The number of requests in flight. Each needs a thread, because the client blocks.
 const THREADS_MAX: usize = 16;
 
-/// The number of znodes that are read before they are visited.
+/// The number of znodes between two looks at the progress.
 pub(crate) const BATCH_LEN: usize = 1024;
 
 /// Maps the items, and keeps their order. Each thread stops at its first error.

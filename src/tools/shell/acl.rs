@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 
 use serde_json::Value;
+use zoo_runtime::client::bulk::set_acls;
+use zoo_runtime::client::walk::{Order, Plan, join};
 use zoo_runtime::client::{AclList, Client, Error, ErrorCode, Stat};
 
 use super::answer::Answer;
@@ -12,9 +14,10 @@ use super::input::until_signal;
 use super::options::Parsed;
 use super::print;
 use super::screen::Form;
-use super::walk::{Listed, depth, join, list, visit_readable};
+use super::walk::{Listed, depth, list, visit_all};
 use crate::common::copy::{counter_of, is_fatal, is_same_znode, listed};
-use crate::common::parallel::each_until;
+use crate::common::parallel::BATCH_LEN;
+use crate::common::progress::ProgressLine;
 use crate::common::units::counted;
 
 const UNCHANGED: &str = "Nothing was changed.";
@@ -35,27 +38,28 @@ pub(super) fn get(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
         let (entries, stat) = client.get_acl(top)?;
         return Ok(Answer::of(top).acl(&entries).stat(&stat, parsed.has("s")));
     }
-    // ADMIN shows a znode's ACL, but not its children.
-    let read = |path: &str| {
-        let (entries, stat) = client.get_acl(path)?;
-        match if stat.num_children > 0 { client.children(path) } else { Ok(Vec::new()) } {
-            Err(error) if error.code() == Some(ErrorCode::NO_AUTH) => Ok(((entries, stat, false), Vec::new())),
-            children => Ok(((entries, stat, true), children?)),
+    let (mut objects, mut code) = (Vec::new(), 0);
+    visit_all(client, top, Plan { reads_acls: true, ..Plan::new(Order::BreadthFirst) }, |visit| {
+        let path = &visit.path;
+        if let Some((entries, stat)) = &visit.acl {
+            let answer = Answer::of(path).line(path).acl(entries).stat(stat, parsed.has("s"));
+            match context.screen.form() {
+                Form::Text => context.screen.answer(&answer),
+                Form::Json => objects.push(Value::from(answer.into_fields())),
+            }
         }
-    };
-    let (mut objects, mut is_complete) = (Vec::new(), true);
-    let code = visit_readable(context, top, read, |path, (entries, stat, is_listed)| {
-        let answer = Answer::of(path).line(path).acl(&entries).stat(&stat, parsed.has("s"));
-        match context.screen.form() {
-            Form::Text => context.screen.answer(&answer),
-            Form::Json => objects.push(Value::from(answer.into_fields())),
-        }
-        if !is_listed {
-            context.screen.print_error(format!("Insufficient permission to list the children of {path}"));
-            is_complete = false;
-        }
+        // ADMIN shows a znode's ACL, but not its children.
+        context.screen.print_error(match (visit.stat(), &visit.acl) {
+            (Ok(_), _) | (_, Some((_, Stat { num_children: 0, .. }))) => return Ok(()),
+            (Err(error), Some(_)) if error.code() == Some(ErrorCode::NO_AUTH) => {
+                format!("Insufficient permission to list the children of {path}")
+            }
+            (Err(error), _) => Failure::from(error).message,
+        });
+        code = 1;
+        Ok(())
     })?;
-    Ok(Answer::of(top).field("znodes", objects).exit(code.max(u8::from(!is_complete))))
+    Ok(Answer::of(top).field("znodes", objects).exit(code))
 }
 
 pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
@@ -65,10 +69,11 @@ pub(super) fn set(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fail
         let stat = client.set_acl(top, &acl, version)?;
         return Ok(Answer::of(top).stat(&stat, parsed.has("s")));
     }
-    until_signal(client, || set_all(client, top, acl, version)).map(|()| Answer::of(top))
+    until_signal(client, || set_all(client, top, acl, version)).map(|changed| Answer::of(top).field("changed", changed))
 }
 
-fn set_all(client: &Client, top: &str, acl: AclList<'static>, version: Option<i32>) -> Result<(), Failure> {
+/// Returns the number of changed znodes.
+fn set_all(client: &Client, top: &str, acl: AclList<'static>, version: Option<i32>) -> Result<usize, Failure> {
     let mut change = Change { client, acl, version, changed: 0, left: Vec::new(), causes: Vec::new() };
     let first = list(client, top).map_err(|it| match it.code {
         None | Some(ErrorCode::NO_NODE) if client.state().is_alive() => it,
@@ -103,13 +108,16 @@ impl Change<'_> {
     /// hide open znodes after an interruption. Returns the children that the list has missed.
     fn apply(&mut self, znodes: &[Listed]) -> Vec<String> {
         let known: BTreeSet<_> = znodes.iter().map(|it| it.path.as_str()).collect();
-        let (mut missed, mut is_stopped) = (Vec::new(), false);
-        for level in znodes.chunk_by(|one, other| depth(&one.path) == depth(&other.path)).rev() {
-            let set = |znode: &Listed| self.set(znode).map(|stat| self.unseen_children(znode, stat.as_ref()));
-            let stops = |result: &Result<_, Error>| result.as_ref().is_err_and(concerns_all);
-            let mut results = each_until("setting ACLs", if is_stopped { &[] } else { level }, set, stops).into_iter();
-            for znode @ Listed { path, stat } in level {
-                match results.next().flatten() {
+        let (mut missed, mut is_stopped, mut line) = (Vec::new(), false, ProgressLine::new());
+        let levels = znodes.chunk_by(|one, other| depth(&one.path) == depth(&other.path)).rev();
+        for batch in levels.flat_map(|level| level.chunks(BATCH_LEN)) {
+            line.show(|| format!("setting ACLs: {} znodes", self.changed));
+            let paths: Vec<_> = batch.iter().filter(|_| !is_stopped).map(|it| it.path.as_str()).collect();
+            let mut first_tries = set_acls(self.client, &paths, &self.acl, self.version).into_iter();
+            for znode @ Listed { path, stat } in batch {
+                let first_try = first_tries.next().filter(|it| !(is_stopped && it.as_ref().is_err_and(concerns_all)));
+                let result = first_try.map(|first_try| self.settle(znode, first_try));
+                match result.map(|result| result.map(|stat| self.unseen_children(znode, stat.as_ref()))) {
                     None => self.left.push(znode.with_hidden()),
                     Some(Err(error)) if error.code() == Some(ErrorCode::NO_NODE) => {}
                     Some(Err(error)) if concerns_all(&error) => {
@@ -135,10 +143,10 @@ impl Change<'_> {
         missed
     }
 
-    /// Returns the new stat, unless it was lost with the connection.
-    fn set(&self, Listed { path, stat }: &Listed) -> Result<Option<Stat>, Error> {
+    /// Repeats a first try if the connection was lost. Returns the new stat, unless it was lost too.
+    fn settle(&self, Listed { path, stat }: &Listed, first_try: Result<Stat, Error>) -> Result<Option<Stat>, Error> {
         let write = || self.client.set_acl(path, &self.acl, self.version).map(Some);
-        let refused = match write() {
+        let refused = match first_try.map(Some) {
             Err(error) if error.is_connection_loss() => match self.client.retry(write) {
                 Err(error) if matches!(error.code(), Some(ErrorCode::NO_AUTH | ErrorCode::BAD_VERSION)) => error,
                 repeated => return repeated,
@@ -173,8 +181,8 @@ impl Change<'_> {
         self.causes.push(cause);
     }
 
-    fn finish(mut self) -> Result<(), Failure> {
-        let Some(code) = self.causes.first().map(|cause| cause.code) else { return Ok(()) };
+    fn finish(mut self) -> Result<usize, Failure> {
+        let Some(code) = self.causes.first().map(|cause| cause.code) else { return Ok(self.changed) };
         self.left.sort_unstable();
         let left = match code {
             Some(ErrorCode::INVALID_ACL) if self.changed == 0 => UNCHANGED.to_owned(),

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use tracing::subscriber::{self, NoSubscriber};
 use zoo_runtime::client::Builder;
 
 use super::input;
@@ -17,14 +18,15 @@ Output: answers go to standard output, notices and errors to standard error. The
 
 JSON: with --json, each command writes one line, an object with its name in \"command\". If it failed, the object has \"error\": \
 {\"message\", \"code\", \"name\"}, with ZooKeeper's number and name of the error, or null for errors that have none. Otherwise:
-  create                         path
+  create                         path, created (false if -i has found the znode)
   get                            path, data, data_base64, stat
-  set, setAcl, stat              path, stat
+  set, setAcl, stat              path, stat; setAcl -R path, changed
   ls                             path, children, stat; with -R path, paths
   getAcl                         path, acl: [{scheme, id, perms}], stat; with -R path, znodes: [{path, acl, stat}]
   getAllChildrenNumber           path, number
   getEphemerals, find            path, paths
-  du                             path, subtrees: [{path, bytes, znodes}]
+  find -delete                   path, deleted, skipped: [{path, reason: changed, children, ephemeral or permission}]
+  du                             path, subtrees: [{path, bytes, znodes, memory}]
   savetree; loadtree             path, znodes, ephemerals; path, created, changed
   difftree                       differences: [{path, kinds: [only_first, only_second, data or acl]}]
   lock; watch                    path, exit_code; path, after one line for each event, with -d also data, data_base64, stat
@@ -43,6 +45,7 @@ Examples:
   zoo-server shell --json get /app | jq -r .data
   zoo-server shell get --raw /app/logo > logo.png
   zoo-server shell create -p -f config.json /app/config
+  zoo-server shell find /jobs -mindepth 1 -mtime +7d -delete
   zoo-server shell lock /locks/report -- ./report.sh";
 
 /// Interactive shell with zkCli's commands.
@@ -75,7 +78,7 @@ pub struct ShellArgs {
     #[arg(long)]
     pub(super) keep_going: bool,
 
-    /// Print no notices, such as the summary of loadtree.
+    /// Write nothing to standard error unless a command fails.
     #[arg(long, short = 'q')]
     pub(super) quiet: bool,
 
@@ -102,7 +105,8 @@ impl ShellArgs {
 
     /// A client for these servers, with the shell's options.
     pub(super) fn client(&self, servers: &str) -> Result<Builder, String> {
-        let credentials = if self.zkcli { self.connect.zkcli_credentials() } else { self.connect.credentials() };
+        let read = || if self.zkcli { self.connect.zkcli_credentials() } else { self.connect.credentials() };
+        let credentials = if self.quiet { subscriber::with_default(NoSubscriber::new(), read) } else { read() };
         let builder = credentials?.client(servers).allow_read_only(self.read_only);
         let wait_max = election::WAIT_MAX.min(self.session_timeout);
         let builder = election::patient(builder, move || wait_max.min(input::patience()));

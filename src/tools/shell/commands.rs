@@ -9,6 +9,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde_json::json;
 use zoo_core::tree::ephemeral_type::TTL_MAX_MS;
+use zoo_runtime::client::walk::{Order, Plan, join};
 use zoo_runtime::client::{AclList, AddWatchMode, CreateMode, Error, ErrorCode, ErrorKind, WatcherType};
 
 use super::answer::Answer;
@@ -16,7 +17,7 @@ use super::context::Context;
 use super::failure::Failure;
 use super::options::{OptionSpec, Parsed, flag, unexpected, value};
 use super::screen::Form;
-use super::walk::{depth_first, get_data, list_children};
+use super::walk::{get_data, list_children, visits};
 use super::{acl, ensemble, help, lock, print, quota, removal, search, subtree, watch};
 use crate::common::copy::parent;
 use crate::common::secrets;
@@ -82,7 +83,7 @@ impl Command {
                 return Err(format!("-{one} cannot be combined with -{other}."));
             }
         }
-        parsed.repeated().map_or(Ok(()), |name| Err(format!("-{name} is given twice. Give it one value.")))
+        parsed.check_not_repeated()
     }
 }
 
@@ -139,11 +140,26 @@ pub(super) const COMMANDS: &[Command] = &[
         words: 2..=2,
         run: subtree::diff,
     },
-    Command { name: "du", syntax: "[-depth n] path", options: &[value("depth")], words: 1..=1, run: search::du },
+    Command {
+        name: "du",
+        syntax: "[-m] [-depth n] path",
+        options: &[flag("m"), value("depth")],
+        words: 1..=1,
+        run: search::du,
+    },
     Command {
         name: "find",
-        syntax: "path [-name pattern] [-data text] [-type e|p] [-depth n]",
-        options: &[value("name"), value("data"), value("type"), value("depth")],
+        syntax: "path [-name pattern] [-data text] [-type e|p] [-mtime age] [-ctime age] [-mindepth n] [-depth n] [-delete]",
+        options: &[
+            value("name"),
+            value("data"),
+            value("type"),
+            value("mtime"),
+            value("ctime"),
+            value("mindepth"),
+            value("depth"),
+            flag("delete"),
+        ],
         words: 1..=1,
         run: search::find,
     },
@@ -346,9 +362,9 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let (client, path, mode) = (context.client, &parsed.words[0], create_mode(parsed)?);
     let (data, rest) = data_and_rest(context, parsed)?;
     let acl = rest.first().map_or(AclList::OPEN, |text| acl::parse(context, text));
-    let create = || match parsed.has("i") {
-        true => client.create_if_absent_with(path, data.as_deref(), mode, &acl).map(|()| None),
-        false => client.create_nullable(path, data.as_deref(), mode, &acl).map(Some),
+    let create = || match client.create_nullable(path, data.as_deref(), mode, &acl) {
+        Err(error) if parsed.has("i") && error.code() == Some(ErrorCode::NODE_EXISTS) => Ok(None),
+        created => created.map(Some),
     };
     let created = match create() {
         Err(error) if parsed.has("p") && error.code() == Some(ErrorCode::NO_NODE) => {
@@ -357,8 +373,10 @@ fn create(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
         created => created,
     };
     let created = created.map_err(|error| write_failure(error, data.as_deref().unwrap_or_default()))?;
-    created.iter().for_each(|path| context.screen.remark(format!("Created {path}")));
-    Ok(Answer::of(created.as_ref().unwrap_or(path)))
+    if let Some(path) = created.as_ref().filter(|_| !parsed.has("i")) {
+        context.screen.remark(format!("Created {path}"));
+    }
+    Ok(Answer::of(created.as_ref().unwrap_or(path)).field("created", created.is_some()))
 }
 
 /// The data from `-f` or from the word after the path, and the remaining words.
@@ -394,7 +412,7 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     if parsed.words.len() > 1 {
         context
             .screen
-            .print_error("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
+            .notice("'delete path [version]' has been deprecated. Please use 'delete [-v version] path' instead.");
     }
     context.client.delete(&parsed.words[0], expected_version(parsed, &parsed.words[1..])?)?;
     Ok(Answer::default())
@@ -404,9 +422,9 @@ fn delete(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
 /// deprecated, so using it prints a warning.
 fn wants_watch(context: &Context<'_>, parsed: &Parsed, name: &str, options: &str) -> bool {
     if parsed.words.len() > 1 {
-        context.screen.print_error(format!(
-            "'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead."
-        ));
+        context
+            .screen
+            .notice(format!("'{name} path [watch]' has been deprecated. Please use '{name} {options} path' instead."));
     }
     parsed.has("w") || parsed.words.len() > 1
 }
@@ -453,18 +471,26 @@ fn ls(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     Ok(answer.stat(&stat, parsed.has("s")))
 }
 
-/// Lists a subtree recursively. In text mode each path is printed as soon as it is found, because there may be
-/// millions.
-fn ls_below(context: &Context<'_>, root: &str, watch: bool) -> Result<Answer, Failure> {
-    let mut paths = Vec::new();
-    depth_first(context.client, root, watch, &mut |path| {
-        match context.screen.form() {
-            Form::Text => _ = context.screen.line(path),
-            Form::Json => paths.push(path.to_owned()),
+/// Lists a subtree in zkCli's order: all children of a znode, and only then the subtree of each. In text mode, paths are
+/// printed as soon as they are found, because there may be millions.
+fn ls_below(context: &Context<'_>, top: &str, watches: bool) -> Result<Answer, Failure> {
+    get_data(context.client, top, watches)?;
+    let (mut paths, mut refusals) = (Vec::new(), Vec::new());
+    let mut show = |found: &mut dyn Iterator<Item = String>| match context.screen.form() {
+        Form::Text => context.screen.lines(found),
+        Form::Json => paths.extend(found),
+    };
+    show(&mut [top.to_owned()].into_iter());
+    for visit in visits(context.client, top, Plan { watches, ..Plan::new(Order::DepthFirst) }) {
+        let visit = visit?;
+        refusals.extend(visit.stat().err().map(Failure::from));
+        if !visit.children.is_empty() {
+            show(&mut visit.children.iter().map(|name| join(&visit.path, name)));
         }
-        Ok(())
-    })?;
-    Ok(Answer::of(root).field("paths", paths))
+    }
+    let Some(code) = refusals.first().map(|first| first.code) else { return Ok(Answer::of(top).field("paths", paths)) };
+    let messages: Vec<_> = refusals.into_iter().map(|refusal| refusal.message).collect();
+    Err(Failure { code, ..messages.join("\n").into() })
 }
 
 fn remove_watches(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {

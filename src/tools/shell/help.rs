@@ -13,7 +13,7 @@ const TEXTS: &[(&str, &str)] = &[
   -e       ephemeral: it ends with this session
   -c       a container: it is deleted after its last child
   -t TIME  it is deleted when it has had no change and no child for this time, such as 5m; a plain number is milliseconds
-  -i       an existing znode is no error, and stays as it is
+  -i       an existing znode is no error, and stays as it is; --json says whether it was created
   -p       create the missing parents, which are empty and open to everyone
   -f FILE  take the data from this file in place of the argument; - is standard input",
     ),
@@ -33,7 +33,9 @@ The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
     ),
     (
         "du",
-        "Prints the bytes of data and the number of znodes of each child's subtree, the largest last, and then the total.
+        "Prints the bytes of data and the number of znodes of each child's subtree, and then the total. The subtree that takes
+the most memory comes last. As in the server's memory quota, that is the data, the paths, and 160 bytes for each znode.
+  -m        print that memory in place of the bytes of data
   -depth N  list the subtrees down to this level below the path [1]",
     ),
     ("exit", "Closes the session, and ends the shell."),
@@ -43,7 +45,12 @@ The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
   -name PATTERN  the name matches; * stands for any text, and ? for one character
   -data TEXT     the data contains this text
   -type e|p      the znode is ephemeral, or persistent
-  -depth N       it is at most this many levels below the path",
+  -mtime AGE     its data was last set more than this long ago, as in +7d, or less, as in -90m
+  -ctime AGE     the same for its creation
+  -mindepth N    it is at least this many levels below the path; with 1, the path itself is left out
+  -depth N       it is at most this many levels below the path
+  -delete        delete them instead, children first. It keeps a znode that has changed since it was read, or that
+                 has a child that stays. It keeps ephemeral znodes unless you give -type e, and /zookeeper",
     ),
     (
         "get",
@@ -102,7 +109,7 @@ The exit code is 125 if the lock has failed or may be lost, and 126 or 127 if th
         "savetree",
         "Writes a subtree with its data, ACLs and sequence counters to a JSON file; - is standard output.
 It omits ephemeral znodes and /zookeeper. Containers and TTL znodes are saved as persistent ones.
-It reads one znode after another, so it is no snapshot of a subtree that changes.
+It reads each znode at its own moment, so it is no snapshot of a subtree that changes.
   --overwrite  replace the file if it exists
   --no-acl     omit the ACLs
   --dry-run    read the subtree, and write nothing",

@@ -16,6 +16,7 @@
 mod acl;
 mod answer;
 mod args;
+mod cleanup;
 mod commands;
 mod complete;
 mod context;
@@ -64,6 +65,7 @@ use screen::{Form, Screen};
 use script::Script;
 use zoo_runtime::client::Client;
 
+use crate::common::progress;
 use crate::config::without_secrets;
 use crate::text_file;
 
@@ -79,6 +81,9 @@ const EXIT_UNKNOWN: u8 = 127;
 /// Runs the shell and returns its exit code.
 pub fn run(args: &ShellArgs) -> ExitCode {
     let invocation = args.clone().take_json_option();
+    if invocation.quiet {
+        progress::silence();
+    }
     let form = if invocation.json { Form::Json } else { Form::Text };
     let screen = Arc::new(Screen::standard(form, !invocation.quiet, invocation.zkcli));
     screen.greet(format!("Connecting to {}", invocation.server()));

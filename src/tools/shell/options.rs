@@ -54,8 +54,8 @@ impl Parsed {
                 let value = match (spec.has_value, attached) {
                     (true, Some(value)) => value,
                     (true, None) => {
-                        let looks_like_value =
-                            |next: &&String| !next.starts_with('-') || *next == "-" || next.parse::<f64>().is_ok();
+                        let is_negative = |rest: &str| rest.chars().next().is_none_or(|it| it.is_ascii_digit());
+                        let looks_like_value = |next: &&String| next.strip_prefix('-').is_none_or(is_negative);
                         let next = line.next().filter(looks_like_value);
                         next.ok_or_else(|| format!("Missing argument for option: {name}"))?.clone()
                     }
@@ -104,9 +104,10 @@ impl Parsed {
         self.options.iter().find(|(given, _)| *given == name).map(|(_, value)| value.as_str())
     }
 
-    /// An option with a value that is given more than once. Only its first value would count.
-    pub(super) fn repeated(&self) -> Option<&str> {
-        self.options.iter().find(|(name, value)| self.value(name) != Some(value)).map(|(name, _)| *name)
+    /// Fails if an option is given with two values. Only the first would count.
+    pub(super) fn check_not_repeated(&self) -> Result<(), String> {
+        let repeated = self.options.iter().find(|(name, value)| self.value(name) != Some(value));
+        repeated.map_or(Ok(()), |(name, _)| Err(format!("-{name} is given twice. Give it one value.")))
     }
 
     /// Parses an option's value with one of the parsers that all commands share.

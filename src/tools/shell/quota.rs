@@ -6,13 +6,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use serde_json::json;
-use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode};
+use zoo_runtime::client::walk::{Order, Plan, join};
+use zoo_runtime::client::{AclList, Client, CreateMode, ErrorCode};
 
 use super::answer::Answer;
 use super::context::Context;
 use super::failure::Failure;
 use super::options::Parsed;
-use super::walk::{depth_first, join};
+use super::walk::visits;
 use crate::common::terminal;
 
 const ROOT: &str = "/zookeeper/quota";
@@ -206,7 +207,7 @@ fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Re
     for (key, hard, what) in [(COUNT, "countHardLimit", "count"), (BYTES, "byteHardLimit", "bytes")] {
         let exceeded = |limit: i64| limit > -1 && limit < used.get(key);
         if exceeded(limits.get(key)) || exceeded(limits.get(hard)) {
-            context.screen.print_error(format!(
+            context.screen.notice(format!(
                 "[Warning]: the {what} quota you create is less than the existing {what}:{}",
                 used.get(key)
             ));
@@ -218,18 +219,18 @@ fn warn_if_exceeded(context: &Context<'_>, limits: &Track, stats_at: &str) -> Re
 /// Fails if a descendant of `path` has a quota. The server supports only one quota on each path from the root to a
 /// leaf.
 fn check_no_quota_below(client: &Client, path: &str) -> Result<(), Failure> {
-    let own = limits_path(path);
-    let checked = depth_first(client, &quota_path(path), false, &mut |at| match at.strip_suffix(LIMITS) {
-        Some(_) if at != own => {
-            let with_quota = at[ROOT.len()..].trim_end_matches(LIMITS).trim_end_matches('/');
-            Err(format!("{path} has a child {with_quota} which has a quota").into())
+    let top = quota_path(path);
+    for visit in visits(client, &top, Plan::new(Order::DepthFirst)) {
+        let visit = match visit {
+            Err(error) if error.code() == Some(ErrorCode::NO_NODE) => break,
+            visit => visit?,
+        };
+        visit.stat()?;
+        if visit.path != top && visit.children.iter().any(|name| name == LIMITS) {
+            return Err(format!("{path} has a child {} which has a quota", &visit.path[ROOT.len()..]).into());
         }
-        _ => Ok(()),
-    });
-    match checked {
-        Err(failure) if failure == Error::new("get", Some(&quota_path(path)), ErrorCode::NO_NODE).into() => Ok(()),
-        other => other,
     }
+    Ok(())
 }
 
 fn check_no_quota_above(client: &Client, path: &str) -> Result<(), Failure> {

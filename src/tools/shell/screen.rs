@@ -21,6 +21,9 @@ use super::print;
 use crate::common::logging::note_output;
 use crate::common::terminal;
 
+/// A long answer is written in parts of about this size.
+const WRITE_BYTES: usize = 64 << 10;
+
 /// The line that the user is typing. A watch event is printed over this line, and the line is then redrawn below it.
 ///
 /// The shell redraws the line itself instead of using rustyline's `ExternalPrinter`. With that printer, the editor
@@ -109,6 +112,19 @@ impl Screen {
         self.write(format!("{line}\n").as_bytes())
     }
 
+    /// Like [`Self::line`], with one write for many lines.
+    pub(super) fn lines(&self, lines: impl Iterator<Item = String>) {
+        let mut text = String::new();
+        for line in lines {
+            text += &if self.is_out_terminal { terminal::one_line(&line) } else { line.as_str().into() };
+            text.push('\n');
+            if text.len() >= WRITE_BYTES {
+                self.write(std::mem::take(&mut text).as_bytes());
+            }
+        }
+        self.write(text.as_bytes());
+    }
+
     /// Like [`Self::line`]. JSON is escaped for a pipe too, because that keeps its value.
     pub(super) fn json(&self, object: &Value) -> bool {
         self.line(&terminal::one_line(&object.to_string()))
@@ -142,9 +158,10 @@ impl Screen {
     }
 
     /// Prints a line of a command's result to standard error, because zkCli prints that line there too. Does nothing in
-    /// JSON mode, because the JSON output has a field with the same information.
+    /// JSON mode, because the JSON output has a field with the same information, or if notices are disabled.
     pub(super) fn remark(&self, line: impl Display) {
         match self.form {
+            _ if !self.has_notices => {}
             Form::Text if self.is_err_terminal => self.print_error(line),
             Form::Text => _ = writeln!(lock(&self.err), "{line}"),
             Form::Json => {}

@@ -76,7 +76,7 @@ def test_find_and_du(server):
             ("-name ? -type p -depth 2", "/t /t/a /t/b /t/a/x /t/b/c"),
         ]:
             assert shell(server, "find", "/t", *words.split()).stdout.split() == paths.split(), words
-        assert shell(server, "du", "/t").stdout == "3\t4\t/t/b\n8\t3\t/t/a\n11\t8\t/t\n"
+        assert shell(server, "du", "/t").stdout == "8\t3\t/t/a\n3\t4\t/t/b\n11\t8\t/t\n"
         assert shell(server, "du", "/", "-depth", "2").stdout.count("\t/t") == 3
     shell(server, "setAcl", "/t/a", f"{ALICE}:cdrwa")
     done = shell(server, "--json", "find", "/t", "-name", "*.json", code=1)

@@ -6,7 +6,6 @@ import subprocess
 
 import pytest
 
-from tests.system.clients.interposer import Interposer
 from tests.system.clients.test_shell_scripts import ALICE, script, shell
 from tests.system.lib.client import NO_AUTH, OK, Client
 from tests.system.lib.commands import zoo_server
@@ -22,16 +21,6 @@ IMPATIENT = ("--session-timeout", "4s")
 @pytest.fixture
 def server(kind, start_server):
     return start_server({}, kind)
-
-
-@pytest.fixture
-def interpose(server, cleanup):
-    def start(*arguments, **options):
-        relay = Interposer(server, *arguments, **options)
-        cleanup.callback(relay.close)
-        return relay
-
-    return start
 
 
 def renew(client, path, data=b"new"):

@@ -314,7 +314,7 @@ def test_output_for_scripts(address):
     refused = f"127.0.0.1:{free_port()}"
     stat = '"stat":{'
     for server, words, code, out, err in [
-        (address, ["-q", "create", "/script", "data"], 0, "^$", "^Created /script\n$"),
+        (address, ["create", "/script", "data"], 0, "^$", "^Created /script\n$"),
         (address, ["--zkcli", "get", "/script"], 0, "^data\n$", "^Connecting to "),
         (address, ["get", "/script"], 0, "^data\n$", "^$"),
         (address, ["--json", "get", "/script"], 0, '^{"command":"get","data":"data","data_base64":"ZGF0YQ==","path":"/script",' + stat, ""),

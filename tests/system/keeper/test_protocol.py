@@ -343,6 +343,8 @@ def test_shell(start_server, kind):
     def shell(line):
         return zoo_server("shell", "-server", f"{server.address}/root", *line.split(), check=True).stdout
 
+    shell("create -p /a/x/y")
+    shell("deleteall /a/x")
     shell("create -i /a/b/c first")
     shell("create -i /a/b/c second")
     assert "cannot be combined" in zoo_server("shell", "-server", server.address, "create", "-i", "-s", "/a").stderr

@@ -2,50 +2,35 @@
 
 use std::collections::HashMap;
 
-use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::ids::SessionId;
+use zoo_runtime::client::walk::{Order, Plan};
 use zoo_runtime::client::{AclList, Client, Stat};
 
 use super::file::{Subtree, Znode};
 use crate::common::copy::acl::is_masked;
-use crate::common::copy::{counter_of, is_same_znode, parent};
+use crate::common::copy::{counter_of, parent};
 use crate::shell::failure::Failure;
-use crate::shell::walk::breadth_first;
-
-/// Whether this is the servers' own `/zookeeper`. Below a chroot, that name is an ordinary one.
-pub(super) fn is_system(path: &str, stat: &Stat) -> bool {
-    path == "/zookeeper" && stat.czxid == Zxid::ZERO
-}
+use crate::shell::walk::{is_system, visit_all};
 
 /// Returns the subtree, and the number of ephemeral znodes that it omits. Fails if any part of it is hidden.
 pub(super) fn read(client: &Client, top: &str, has_acl: bool) -> Result<(Subtree, usize), Failure> {
-    let read = |path: &str| loop {
-        let (data, stat) = client.get_nullable(path)?;
-        if stat.ephemeral_owner != SessionId::NONE || path != top && is_system(path, &stat) {
-            return Ok((Err(stat), Vec::new()));
-        }
-        let acl = match has_acl.then(|| client.get_acl(path)).transpose()? {
-            // The data must not be saved with the ACL of a znode that has taken its place.
-            Some((_, later)) if !is_same_znode(&stat, &later) => continue,
-            acl => acl.map(|(all, _)| AclList::from_entries(all.iter())),
-        };
-        // The counter must not be older than the children.
-        let (children, stat) = if stat.num_children > 0 { client.children_and_stat(path)? } else { (Vec::new(), stat) };
-        return Ok((Ok(Znode { data, acl, counter: counter_of(&stat) }), children));
-    };
+    let is_saved =
+        |path: &str, stat: &Stat| stat.ephemeral_owner == SessionId::NONE && (path == top || !is_system(path, stat));
+    let plan = Plan { enters: &is_saved, reads_data: &is_saved, reads_acls: has_acl, ..Plan::new(Order::BreadthFirst) };
     let (mut subtree, mut ephemerals) = (Subtree::new(), 0);
-    breadth_first(client, top, read, |path, znode| {
-        match znode? {
-            Err(_) if path == top => return Err(format!("{top} is ephemeral").into()),
-            Err(stat) => ephemerals += usize::from(stat.ephemeral_owner != SessionId::NONE),
-            Ok(znode) if znode.acl.as_ref().is_some_and(|acl| acl.iter().any(|entry| is_masked(&entry))) => {
-                let advice = "Log in as a user with ADMIN on it, or add --no-acl.";
-                return Err(format!("The server hides the digests in the ACL of {path}. {advice}").into());
-            }
-            Ok(znode) => {
-                let below = if path == top { "/" } else { &path[top.trim_end_matches('/').len()..] };
-                subtree.insert(below.to_owned(), znode);
-            }
+    visit_all(client, top, plan, |visit| {
+        let (stat, path) = (visit.stat()?, visit.path);
+        if !is_saved(&path, &stat) {
+            ephemerals += usize::from(stat.ephemeral_owner != SessionId::NONE);
+            return if path == top { Err(format!("{top} is ephemeral").into()) } else { Ok(()) };
         }
+        if visit.acl.iter().flat_map(|(entries, _)| entries).any(is_masked) {
+            let advice = "Log in as a user with ADMIN on it, or add --no-acl.";
+            return Err(format!("The server hides the digests in the ACL of {path}. {advice}").into());
+        }
+        let acl = visit.acl.map(|(entries, _)| AclList::from_entries(entries.iter()));
+        let below = if path == top { "/" } else { &path[top.trim_end_matches('/').len()..] };
+        subtree.insert(below.to_owned(), Znode { data: visit.data, acl, counter: counter_of(&stat) });
         Ok(())
     })?;
     drop_implied_counters(&mut subtree);

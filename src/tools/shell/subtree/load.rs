@@ -6,7 +6,6 @@ use zoo_core::wire::path;
 use zoo_runtime::client::{AclList, Client, CreateMode, Error};
 
 use super::file::{Subtree, Znode};
-use super::live::is_system;
 use super::read_file;
 use crate::common::copy::{self, Conflict, Decision, Plan, Refusal, Wanted, is_within, listed, parent};
 use crate::common::units::counted;
@@ -15,6 +14,7 @@ use crate::shell::context::Context;
 use crate::shell::failure::Failure;
 use crate::shell::input::until_signal;
 use crate::shell::options::Parsed;
+use crate::shell::walk::is_system;
 
 const REPEAT: &str = "A part may be written. Remove the cause, and run the command again. If you may not read all of \
                       the new znodes, add --only-missing then.";
