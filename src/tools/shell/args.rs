@@ -28,6 +28,7 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   find -delete                   path, deleted, skipped: [{path, reason: changed, children, ephemeral or permission}]
   du                             path, subtrees: [{path, bytes, znodes, memory}]
   savetree; loadtree             path, znodes, ephemerals; path, created, changed
+  loadtree --dry-run             also changes: {created, set, set_acl, raised_counters: [{path, to}]}
   difftree                       differences: [{path, kinds: [only_first, only_second, data or acl]}]
   lock; watch                    path, exit_code; path, after one line for each event, with -d also data, data_base64, stat
   listquota                      path, limits, used: {count, bytes, countHardLimit, byteHardLimit}

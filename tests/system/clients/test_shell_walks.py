@@ -251,6 +251,7 @@ def test_results_for_scripts(server, tmp_path):
     options = ["-D", "zookeeper.unknown=1"]
     assert "property is unknown" in shell(server, *options, "ls", "/").stderr
     assert shell(server, "-q", *options, input="\n".join(lines)).stderr == ""
+    assert result(server, "loadtree", "--dry-run", tmp_path / "file", "/b")["changes"]["created"] == ["/b", "/b/b"]
     assert shell(server, "-q", "create", "/a", code=1).stderr == "Node already exists: /a\n"
 
 

@@ -114,8 +114,10 @@ pub(super) fn verify(args: &InspectArgs) -> Result<ExitCode, Failure> {
     let options = recovery_options(tree::Options { hash_seed: process::random(), ..tree::Options::default() });
     let mut line = ProgressLine::new();
     let mut show = |found: &Verified| line.show(|| format!("verifying: {}", totals(found)));
-    let found =
+    let mut found =
         archive::verify(&*args.store.open(), &options, &mut show).map_err(|error| failure(&args.store, &error))?;
+    // The process exits next.
+    std::mem::forget(found.tree.take());
     let problems: Vec<_> = found.problems.iter().map(ToString::to_string).collect();
     if args.json {
         let Verified { snapshots, transactions, bytes, notes, .. } = &found;
