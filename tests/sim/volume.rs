@@ -18,6 +18,9 @@ use crate::world::{Due, Mend, World};
 /// The smallest volume of "Sizing" has this many snapshots, and as many shortest segments.
 const DOCUMENTED: u64 = 8;
 
+/// What the volume of the snapshots has besides, for the epochs and for whole blocks.
+const SMALL_FILES: u64 = 8 * BLOCK_LEN as u64;
+
 /// The volumes of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumePlan {
@@ -63,7 +66,7 @@ impl World {
     fn volume_sizes(&self, plan: VolumePlan) -> [u64; 2] {
         let count = if self.is_faulty { plan.snapshots } else { DOCUMENTED };
         let (snapshots, segments) = (count * self.snapshot_len, DOCUMENTED * self.storage_options().segment_len_min());
-        if plan.is_apart { [snapshots / 2 + segments, snapshots / 2] } else { [snapshots + segments, 0] }
+        if plan.is_apart { [snapshots / 2 + segments, snapshots / 2 + SMALL_FILES] } else { [snapshots + segments, 0] }
     }
 
     /// Gives a server's disk the present size of its volumes.

@@ -187,7 +187,8 @@ impl QuorumPacket {
 pub struct DiskRoom {
     /// The longest record that the volume can take, or 0 if it is full. This is the packet's zxid.
     pub record_len: u64,
-    /// The uncommitted records for which its log has space beside the sessions' reserve. This is the packet's data, if any.
+    /// The uncommitted records for which its log has space. Only a full volume counts the sessions' reserve. This is the
+    /// packet's data, if any.
     pub window: u64,
 }
 

@@ -12,12 +12,12 @@ import pytest
 from tests.system import ROOT
 from tests.system.faults.helpers import MIB
 from tests.system.lib.bench import bench, writes, writing
-from tests.system.lib.client import OK, SYSTEM_ERROR, Client
+from tests.system.lib.client import OK, SYSTEM_ERROR, Client, Gone
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files, used_segments
 from tests.system.lib.disks import fill
 from tests.system.lib.ensemble import SAMPLE_CONFIG
-from tests.system.lib.frames import OPEN, Op, create_body, set_data_body
+from tests.system.lib.frames import OPEN, Op, create_body, set_data_body, string
 from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
 
@@ -195,6 +195,27 @@ def test_full_followers_do_not_end_reads(new_ensemble, mount):
         with Client(member) as reader:
             assert reader.get("/7").data == value
     assert ensemble.term() == term
+
+
+def test_sessions_beyond_the_reserve_of_full_followers_do_not_end_reads(new_ensemble, mount):
+    disks = {number: mount("tmpfs", 100) for number in (1, 2)}
+    ensemble = new_ensemble(config=SAMPLE_CONFIG | {"autopurge.purgeInterval": 0}, folders=disks)
+    leader = ensemble[ensemble.start([2, 3])]
+    ensemble.start([1])
+    term, readers = ensemble.term(), [Client(member) for member in ensemble.members.values()]
+    for disk in disks.values():
+        wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
+        fill(disk)
+    wait_for("a refusal", lambda: readers[0].set("/", bytes(500_000)).err == SYSTEM_ERROR, every=0)
+    with pytest.raises(Gone):
+        for _ in range(5000):
+            with Client(leader):
+                assert all(reader.exists("/") for reader in readers)
+    assert all(reader.ask(Op.SYNC, string("/")).err == OK for reader in readers)
+    for disk in disks.values():
+        Path(disk, "ballast").unlink()
+    wait_for("a write", lambda: readers[0].set("/", b"").err == OK)
+    assert Client(leader).exists("/") and ensemble.term() == term
 
 
 def test_writes_in_flight_leave_the_followers_room_for_sessions(new_ensemble, mount):

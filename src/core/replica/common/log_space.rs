@@ -25,6 +25,7 @@ pub(crate) struct LogSpace {
     is_disk_full: bool,
     is_exhausted: bool,
     is_quorum_full: bool,
+    is_quorum_spent: bool,
     /// The length of the longest record for which the volumes of the followers have room.
     followers_room: u64,
 }
@@ -37,6 +38,7 @@ impl LogSpace {
             is_disk_full: false,
             is_exhausted: false,
             is_quorum_full: false,
+            is_quorum_spent: false,
             followers_room: u64::MAX,
         }
     }
@@ -80,6 +82,16 @@ impl LogSpace {
     /// Whether writes are refused because too few members have disk space, whatever this member's own disk has.
     pub(crate) const fn is_quorum_full(&self) -> bool {
         self.is_quorum_full
+    }
+
+    /// On a leader: whether the followers have also used up their space for sessions, so that no record can commit.
+    pub(crate) const fn is_quorum_spent(&self) -> bool {
+        self.is_quorum_full && self.is_quorum_spent
+    }
+
+    /// Returns whether [`Self::is_quorum_spent`] has changed.
+    pub(crate) const fn set_quorum_spent(&mut self, is_spent: bool) -> bool {
+        std::mem::replace(&mut self.is_quorum_spent, is_spent) != is_spent && self.is_quorum_full
     }
 
     /// Sets [`Self::is_quorum_full`], and returns whether that has changed.

@@ -255,7 +255,7 @@ impl Common {
     /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
     pub(crate) fn has_space_for(&self, record_len: usize, reserve: u64) -> bool {
         let record_len = self.space.part_to_guarantee(record_len, self.space.room().record_len);
-        self.space.fits(self.open.cost_with(record_len) + reserve)
+        self.space.fits(self.open.cost_with(record_len) + reserve) && !self.space.is_quorum_spent()
     }
 
     /// Like [`Self::has_space_for`], for a batch from the leader.
@@ -526,6 +526,7 @@ impl Common {
     /// Ends this server's role as a leader or learner. Prepares the pipeline for the next role.
     pub(crate) fn end_role(&mut self) {
         self.space.set_quorum_full(false);
+        self.space.set_quorum_spent(false);
         self.schedule.end_container_check();
         self.snapshots.abandon_unstarted(self.queue.has_snapshot());
         // Do not roll back applied transactions, because they are also in the log. If the next leader lacks them, it

@@ -35,7 +35,7 @@ impl Reason {
 
     /// For a snapshot of the present tree. The margin keeps an error of the estimate from ending the wait at once.
     pub(super) fn no_room_for_snapshot(common: &Common) -> Self {
-        Self::NoRoom { snapshot_len: common.estimated_snapshot_len() / 4 * 5 + common.session_reserve() }
+        Self::NoRoom { snapshot_len: common.estimated_snapshot_len() / 4 * 5 }
     }
 }
 

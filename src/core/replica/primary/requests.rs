@@ -18,6 +18,7 @@ use crate::wire::response::put_header_reply;
 /// space. If the disk is full, requests do not wait: they are handled at once, and refused if they do not fit.
 pub(crate) fn can_handle_now(common: &Common, bodies: &[u8], request: &ClientRequest) -> bool {
     common.space().is_disk_full()
+        || common.space().is_quorum_spent()
         || common.space().is_quorum_full() && matches!(request, ClientRequest::Write(_))
         || match request {
             ClientRequest::Connect(_) => has_space_for_session(common),

@@ -3,7 +3,7 @@
 use super::link::{Handshake, Link};
 use super::{Leader, LeaderAction, LeaderPhase};
 use crate::ids::{ServerId, Zxid};
-use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::quorum::{DiskRoom, PacketType, QuorumPacket};
 
 impl Leader {
     /// Whether the live followers that have disk space could form a quorum without this server.
@@ -21,24 +21,35 @@ impl Leader {
     }
 
     fn followers_with_space(&self) -> impl Iterator<Item = ServerId> {
-        self.links_with_space().map(|link| link.server)
+        self.live_followers().filter(|link| link.disk_room.record_len > 0).map(|link| link.server)
     }
 
-    fn links_with_space(&self) -> impl Iterator<Item = &Link> {
+    fn live_followers(&self) -> impl Iterator<Item = &Link> {
         let is_live = |link: &&Link| link.stage == Handshake::Serving && self.tick <= link.alive_until_tick;
-        self.links.values().filter(is_live).filter(|link| !link.observer && link.disk_room.record_len > 0)
+        self.links.values().filter(is_live).filter(|link| !link.observer)
     }
 
-    /// Finds the largest window that a quorum has. Without such a quorum, the last one holds until writes are refused.
-    pub(super) fn update_window(&mut self) {
+    /// The largest window that a quorum has, of this server and the followers whose room `counts`.
+    fn window_of(&self, counts: fn(&DiskRoom) -> bool) -> Option<u64> {
+        let followers = || self.live_followers().filter(|link| counts(&link.disk_room));
         let has_quorum = |window: &u64| {
-            let followers = self.links_with_space().filter(|link| link.disk_room.window >= *window);
-            self.membership().contains_quorum(followers.map(|link| link.server).chain([self.options.my_id]))
+            let enough = followers().filter(|link| link.disk_room.window >= *window);
+            self.membership().contains_quorum(enough.map(|link| link.server).chain([self.options.my_id]))
         };
-        let windows = self.links_with_space().map(|link| link.disk_room.window).chain([u64::MAX]);
-        if let Some(window) = windows.filter(has_quorum).max() {
+        followers().map(|link| link.disk_room.window).chain([u64::MAX]).filter(has_quorum).max()
+    }
+
+    /// Without a quorum that has disk space, the last window holds until writes are refused.
+    pub(super) fn update_window(&mut self) {
+        if let Some(window) = self.window_of(|room| room.record_len > 0) {
             self.window = window.try_into().unwrap_or(usize::MAX);
         }
+        self.is_reserve_spent = self.window_of(|_| true) == Some(0);
+    }
+
+    /// Whether no quorum can log the record of a session. This counts only while writes are refused.
+    pub const fn is_reserve_spent(&self) -> bool {
+        self.is_reserve_spent
     }
 
     /// The length of the longest record that all followers with disk space can take.

@@ -293,6 +293,7 @@ pub struct Leader {
     reconfiguration: Option<Zxid>,
     /// The bytes of uncommitted records for which the logs of a quorum have space.
     window: usize,
+    is_reserve_spent: bool,
     /// Set while the leader ends its term on purpose.
     ending: Option<Ending>,
     pings: Pings,
@@ -340,6 +341,7 @@ impl Leader {
             syncs: VecDeque::new(),
             reconfiguration: None,
             window: usize::MAX,
+            is_reserve_spent: false,
             ending: None,
             pings: Pings::default(),
             now,

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use crate::ids::Zxid;
 use crate::replica::common::Common;
+use crate::storage::engine::Room;
 use crate::storage::log::{Batch, BatchBuilder};
 use crate::wire::quorum::DiskRoom;
 
@@ -109,7 +110,8 @@ impl Backlog {
             _ => u64::MAX,
         };
         // The leader's last record may exceed the window. The other half is for the headers and the padding of frames.
-        let kept = self.unlogged_bytes() + space.room().reserve + space.room().record_len as u64;
+        let Room { reserve, record_len: usual_len, .. } = *space.room();
+        let kept = self.unlogged_bytes() + if record_len == 0 { reserve / 8 } else { reserve + usual_len as u64 };
         let window = space.granted().checked_sub(kept).map_or(0, |left| 1 << (left / 2).max(1).ilog2());
         DiskRoom { record_len, window }
     }

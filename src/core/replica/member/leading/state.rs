@@ -719,7 +719,8 @@ impl Leading {
     pub(crate) fn watch_full_disks(&mut self, cx: &mut Context<'_>) -> Step {
         let is_full = self.has_clients() && self.zab.update_full_disks(cx.common.space().is_exhausted());
         cx.common.note_followers_room(self.zab.followers_room());
-        let has_changed = cx.common.space_mut().set_quorum_full(is_full);
+        let space = cx.common.space_mut();
+        let has_changed = space.set_quorum_full(is_full) | space.set_quorum_spent(self.zab.is_reserve_spent());
         cx.full_disk.note_log(cx.now(), cx.common.space().is_exhausted());
         if has_changed { self.resume_stalled(cx) } else { Ok(()) }
     }
