@@ -424,8 +424,9 @@ impl Ledger {
         // A learner may show a committed transaction before its own log has space for it.
         let is_ahead = zxid > disk_state.last();
         if is_ahead && zxid > self.last() {
-            return Err(format!("server {server} shows {zxid}, which it never logged, {} is committed", self.last()));
+            self.commit_unlogged(server, zxid)?;
         }
+        let disk_state = &self.disk_states[server];
         let shown = if is_ahead { disk_state.last().max(from) } else { zxid };
         let start = disk_state.records.partition_point(|record| record.zxid <= from);
         let end = disk_state.records.partition_point(|record| record.zxid <= zxid);
@@ -495,6 +496,17 @@ impl Ledger {
     /// Compares all znodes of a visible state with the model.
     pub fn compare_tree(&mut self, server: usize, view: &View) -> Verdict {
         self.model.compare(view).map_err(|difference| format!("server {server}: {difference}"))
+    }
+
+    /// Commits the records through `zxid` from another server's log, because `server` is the first to show them.
+    fn commit_unlogged(&mut self, server: usize, zxid: Zxid) -> Verdict {
+        let last = self.last();
+        let has = |disk: &&DiskState| disk.durable >= zxid && disk.records.iter().any(|record| record.zxid == zxid);
+        let Some(holder) = self.disk_states.iter().find(has) else {
+            return Err(format!("server {server} shows {zxid}, which nobody has logged, {last} is committed"));
+        };
+        let news: Vec<_> = holder.records.iter().filter(|it| it.zxid > last && it.zxid <= zxid).cloned().collect();
+        news.into_iter().try_for_each(|logged| self.commit(server, logged))
     }
 
     fn commit(&mut self, server: usize, logged: Logged) -> Verdict {
