@@ -115,6 +115,12 @@ impl World {
         let is_refused =
             |status: &archive::Status| matches!(status.error, Some(ArchiveError::Foreign | ArchiveError::Unproven(_)));
         let may_be_refused = !self.plan.interventions.is_empty() || self.lacks_ids();
+        if may_be_refused {
+            // After a change of its role, an archiver has no verdict until its next attempt.
+            self.run_until(PROGRESS_WITHIN / 4, |world| {
+                complete(world).is_some() || statuses(world).iter().all(is_refused)
+            });
+        }
         let verdict = match complete(self) {
             Some(timeline) => self.compare_archive(timeline, last).map_err(|problem| format!("the archive: {problem}")),
             None if may_be_refused && statuses(self).iter().all(is_refused) => Ok(()),

@@ -50,7 +50,8 @@ the most memory comes last. As in the server's memory quota, that is the data, t
   -mindepth N    it is at least this many levels below the path; with 1, the path itself is left out
   -depth N       it is at most this many levels below the path
   -delete        delete them instead, children first. It keeps a znode that has changed since it was read, or that
-                 has a child that stays. It keeps ephemeral znodes unless you give -type e, and /zookeeper",
+                 has a child that stays. It keeps ephemeral znodes unless you give -type e, and /zookeeper.
+                 Without Keeper's extensions, as on Apache, it can delete a znode that was just created again",
     ),
     (
         "get",

@@ -143,7 +143,7 @@ def test_a_member_takes_the_log_if_the_leaders_snapshot_does_not_fit(new_ensembl
     ensemble.start([1])
     overwrite(ensemble[1], 560, 100_000, 8, znodes)
     wait_for("the next segment", lambda: len(data_files(disk, "log.")) > len(used_segments(disk)))
-    ensemble.kill(1)
+    ensemble.stop(1)
     overwrite(leader, 240, 100_000, 8, 200)
     with open(Path(disk, "ballast"), "wb") as ballast:
         os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - 15 * MIB)
@@ -187,8 +187,8 @@ def test_full_followers_do_not_end_reads(new_ensemble, mount):
     with Client(leader) as client:
         for disk in disks.values():
             wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
-            with open(Path(disk, "ballast"), "wb") as ballast:
-                os.posix_fallocate(ballast.fileno(), 0, shutil.disk_usage(disk).free - MIB)
+            fill(disk)
+            os.truncate(Path(disk, "ballast"), Path(disk, "ballast").stat().st_size - MIB)
         assert {client.create(f"/{number}", value).err for number in range(8)} == {OK}
         assert {client.set("/0", value).err for _ in range(40)} == {OK, SYSTEM_ERROR}
     for member in 50 * list(ensemble.members.values()):

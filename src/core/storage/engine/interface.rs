@@ -147,7 +147,7 @@ pub struct Room {
     pub spare_for_snapshots: u64,
     /// A snapshot is due before the log since the last one exceeds this. With 0, it is due at once.
     pub interval: u64,
-    /// The longest snapshot that fits.
+    /// The longest snapshot that fits, or 0 if the next one does not.
     pub snapshot_room: u64,
     /// The length that is assumed for the next snapshot ([`Command::Estimate`]). `None` if purging is off.
     pub snapshot_len: Option<u64>,

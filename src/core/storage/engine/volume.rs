@@ -142,7 +142,8 @@ impl Volume {
             spare_for_snapshots: self.elsewhere.map_or(spare, |free| free.saturating_sub(next_snapshot)),
             // The lower bounds keep a nearly full disk from causing snapshots without rest.
             interval: if can_snapshot { (spare / 2).max(self.snapshot_len).max(shortest / 8) } else { u64::MAX },
-            snapshot_room,
+            // The caller may know of a shorter snapshot than the leader's, which has failed.
+            snapshot_room: if snapshot_room >= self.snapshot_len { snapshot_room } else { 0 },
         }
     }
 

@@ -118,7 +118,7 @@ function keyFigures() {
     figure("Connections", count(server.connections), "to this server", "sessions"),
     figure("Sessions", count(server.sessions), `${server.isStandalone ? "" : "ensemble-wide, "}${plural(server.ephemerals, "ephemeral")}`, "sessions"),
     figure("Watches", count(server.watches), "on this server", "watches"),
-    figure("Znodes", count(server.znodes), `${size(server.dataBytes)} of data`, "tree"),
+    figure("Znodes", count(server.znodes), `${size(server.dataBytes)} with paths`, "tree"),
   ];
 }
 
