@@ -40,6 +40,11 @@ def overwrite(server, count, size, window=1, znodes=1):
             assert {response.err for response in client.ask_all(Op.SET_DATA, bodies, window)} == {OK}, f"after {start} writes"
 
 
+def fill_beside_two_segments(disk):
+    wait_for("the next segment", lambda: len(data_files(disk, "log.")) > 1)
+    fill(disk)
+
+
 def check_never_full(*servers):
     for server in servers:
         assert not re.findall(".*(?:disk is full:|disk space for the retained|no disk space|snapshot failed).*", server.log()), server.name
@@ -186,8 +191,7 @@ def test_full_followers_do_not_end_reads(new_ensemble, mount):
     term, value = ensemble.term(), os.urandom(500_000)
     with Client(leader) as client:
         for disk in disks.values():
-            wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
-            fill(disk)
+            fill_beside_two_segments(disk)
             os.truncate(Path(disk, "ballast"), Path(disk, "ballast").stat().st_size - MIB)
         assert {client.create(f"/{number}", value).err for number in range(8)} == {OK}
         assert {client.set("/0", value).err for _ in range(40)} == {OK, SYSTEM_ERROR}
@@ -204,8 +208,7 @@ def test_sessions_beyond_the_reserve_of_full_followers_do_not_end_reads(new_ense
     ensemble.start([1])
     term, readers = ensemble.term(), [Client(member) for member in ensemble.members.values()]
     for disk in disks.values():
-        wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
-        fill(disk)
+        fill_beside_two_segments(disk)
     wait_for("a refusal", lambda: readers[0].set("/", bytes(500_000)).err == SYSTEM_ERROR, every=0)
     with pytest.raises(Gone):
         for _ in range(5000):
@@ -226,8 +229,7 @@ def test_writes_in_flight_leave_the_followers_room_for_sessions(new_ensemble, mo
     ensemble.start([1])
     term, value, clients = ensemble.term(), os.urandom(500_000), [Client(leader) for _ in range(50)]
     for disk in disks.values():
-        wait_for("the next segment", lambda disk=disk: len(data_files(disk, "log.")) > len(used_segments(disk)))
-        fill(disk)
+        fill_beside_two_segments(disk)
     ensemble.pause(1, 2)
     for number, client in enumerate(clients):
         client.push(Op.CREATE, create_body(f"/{number}", value, OPEN, 0))

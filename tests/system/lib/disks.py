@@ -94,7 +94,9 @@ def fill(folder, is_exact=True):
                         os.posix_fallocate(file.fileno(), os.fstat(file.fileno()).st_size, step)
                 except OSError as error:
                     assert error.errno == errno.ENOSPC, error
-        return os.statvfs(folder).f_bavail == 0 or not is_exact
+        # A server tries whether a segment fits, and frees that space again.
+        is_trying = any("log.new" in files for _, _, files in os.walk(folder))
+        return not is_trying and (os.statvfs(folder).f_bavail == 0 or not is_exact)
 
     # A running server may free some blocks meanwhile.
     wait_for("the disk is full", is_full)
