@@ -4,7 +4,6 @@
 //! it limits the total size of the server's files, until an allocation shows that there is more.
 
 use std::collections::BTreeMap;
-use std::mem;
 
 use super::LogCore;
 use super::volume::{Files, Plan, Volume};
@@ -51,12 +50,14 @@ pub(super) struct RoomGauge {
     doubts_limits: bool,
     /// The ticks for which the log has lacked its next segment since the last snapshot.
     short_ticks: u8,
+    /// The length of a frame that has had no space since the last measurement.
+    refused_len: Option<u64>,
 }
 
 impl RoomGauge {
     pub(super) fn new() -> Self {
         let (experience, plan) = Default::default();
-        Self { experience, plan, lens: None, is_due: true, doubts_limits: false, short_ticks: 0 }
+        Self { experience, plan, lens: None, is_due: true, doubts_limits: false, short_ticks: 0, refused_len: None }
     }
 
     pub(super) const fn request(&mut self) {
@@ -75,6 +76,10 @@ impl RoomGauge {
         self.is_due = true;
         self.doubts_limits |= is_full || self.plan.is_short;
         self.short_ticks = if is_full { self.short_ticks.saturating_add(1) } else { 0 };
+    }
+
+    pub(super) const fn note_refused_write(&mut self, len: u64) {
+        (self.refused_len, self.is_due) = (Some(len), true);
     }
 
     pub(super) const fn note_estimate(&mut self, len: u64) {
@@ -243,9 +248,13 @@ impl LogCore {
 
     /// Measures the volume if that is due, and gives up the files that the plan names.
     pub(super) fn plan_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
-        if self.guard.needs_restore() || !mem::take(&mut self.gauge.is_due) {
+        if self.guard.needs_restore() || !self.gauge.is_due {
             return Ok(());
         }
+        if let Some(len) = self.gauge.refused_len.take() {
+            self.note_no_space(disk, Folder::Log, len)?;
+        }
+        self.gauge.is_due = false;
         self.gauge.plan = self.measure(disk)?.plan(&self.options);
         // Only the next measurement shows what a purge has freed.
         if let Some(step) = self.gauge.plan.give_up.filter(|_| !self.is_purging() && !self.is_closing()) {

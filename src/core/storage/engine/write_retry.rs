@@ -28,9 +28,9 @@ use crate::storage::log::format::segment_name;
 impl LogCore {
     /// Handles a frame write that failed for lack of disk space, and keeps the frame for a retry.
     pub(super) fn defer_append(&mut self, append: Append, block: BlockBuf) {
+        self.gauge.note_refused_write(block.len() as u64);
         self.frames.write = FrameWrite::Refused(append, block);
         self.space.record_failed_write();
-        self.gauge.request();
     }
 
     /// Whether a frame is waiting for disk space. If so, a [`super::Command::Tick`] is needed to retry the write.
