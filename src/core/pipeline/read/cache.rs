@@ -73,7 +73,7 @@ impl ListCache {
         self.bytes
     }
 
-    /// Changes the limit. A cache that exceeds it begins anew.
+    /// Changes the limit. A cache that exceeds it is emptied.
     pub fn limit(&mut self, bytes_max: usize) {
         self.bytes_max = bytes_max;
         if self.bytes > bytes_max {
