@@ -136,7 +136,9 @@ def link_through_a_folder_of_the_user(script):
 def test_a_script_that_others_can_change_gets_nothing_of_root(conf, share, user, group):
     with open(conf / "zoo.cfg") as file:
         has_own_session = "$(cut -d ' ' -f 6 /proc/$$/stat) == $$"
-        has_nothing = f"-z $SECRET && ! -L /proc/$$/fd/{file.fileno()} && {has_own_session}"
+        # Bash has descriptors of its own, and one of them may have the same number.
+        lacks_the_file = f"-L /proc/$$/fd/0 && ! /proc/$$/fd/{file.fileno()} -ef '{file.name}'"
+        has_nothing = f"-z $SECRET && {lacks_the_file} && {has_own_session}"
         (conf / "java.env").write_text(f"[[ $(id -ru):$(id -G) == {user}:{group} && {has_nothing} ]] && {SETS}")
         share(conf / "java.env")
         done = check(conf, pass_fds=[file.fileno()], extra_groups=[OTHER])
