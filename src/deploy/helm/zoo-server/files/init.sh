@@ -1,7 +1,12 @@
 # shellcheck shell=bash
-# Prepares a pod before its server starts. guide/operate/kubernetes.md explains why these steps never create two leaders.
+# Prepares a pod before its server starts.
 #
 # The voters are stored on the volumes, in zoo.cfg.dynamic.VERSION. Only the first such file is written here.
+#
+# Scaling must never create two leaders. New pods that took their list from replicaCount could form a quorum beside the old
+# pods. So only `reconfig` changes the list, and a pod with an empty volume takes it from the other members. Pod 0 creates a
+# list only if all replicaCount pods report that they have none. That is safe only if no voter exists beyond those pods. The
+# hooks in reconfig.sh ensure that, unless the operator lowers replicaCount with --no-hooks.
 id=$((${POD_NAME##*-} + 1))
 # A pod accepts connections on this port while it has no membership and runs no server.
 BOOTSTRAP_PORT=2889
