@@ -294,8 +294,18 @@ mod tests {
     #[test]
     fn the_reference_of_keys_is_current() {
         let page = include_str!("../../guide/reference/configuration.md");
+        let rows = |cell: String| page.matches(&format!("\n| {cell} |")).count();
         for key in DECLARED.iter() {
-            assert_eq!(page.matches(&format!("\n| `{}` |", key.name)).count(), 1, "describe {} in one row", key.name);
+            let name = key.name;
+            match name.split_once("Store.") {
+                // A store has a row for its location. One table describes the other keys of all stores.
+                Some((store, ending)) if ending != "location" => {
+                    assert_eq!(rows(format!("`{store}Store.location`")), 1, "describe the store of {name} in one row");
+                    assert_eq!(rows(format!("**`.{ending}`**")), 1, "describe {name} in the table for all stores");
+                    assert!(key.default.is_none(), "the table for all stores cannot show the default of {name}");
+                }
+                _ => assert_eq!(rows(format!("`{name}`")), 1, "describe {name} in one row"),
+            }
         }
         assert_page("guide/reference/configuration.md", &page.lines().filter_map(regenerated).collect::<String>());
     }

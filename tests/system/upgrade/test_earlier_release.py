@@ -177,7 +177,10 @@ def test_keys_are_still_documented():
     """A unit test ties the guide's keys to the code."""
 
     def keys(text):
-        return set(re.findall(r"^\| `([\w.]+)` \|", text, re.MULTILINE))
+        rows = set(re.findall(r"^\| `([\w.]+)` \|", text, re.MULTILINE))
+        # One table has the endings of the keys of all stores.
+        endings = re.findall(r"^\| \*\*`(\.\w+)`\*\* \|", text, re.MULTILINE)
+        return rows | {row.removesuffix(".location") + ending for row in rows if row.endswith("Store.location") for ending in endings}
 
     before = subprocess.run(["git", "show", f"{EARLIER}:src/guide/configuration.md"], cwd=ROOT, capture_output=True, text=True)
     if before.returncode != 0:
