@@ -17,18 +17,17 @@ import resource
 import shutil
 import sys
 import tempfile
-from pathlib import Path
 
 from benches.binaries import bench_binary
 from benches.compare.lib import machine
 from benches.compare.lib.begin import set_up
 from benches.compare.lib.contenders import ETCD
+from benches.compare.lib.pages import RESULTS, results_folder
 from benches.compare.lib.parts import PARTS, Part
 from benches.compare.lib.report import Report
-from benches.compare.lib.sides import ROOT, server_binary
+from benches.compare.lib.sides import server_binary
 from tests.system.lib.releases import NEWEST, fetch
 
-OUT = Path(ROOT, "target", "compare")
 # The programs in benches/, and the variables that name their binaries.
 BENCHES = {"etcd": "ZOO_ETCD_BENCH", "log": "ZOO_LOG_BENCH"}
 FREE_GIB_MIN = 25
@@ -98,7 +97,7 @@ def saved_parts(folder):
 
 
 def write_readmes(names):
-    parts = saved_parts(OUT)
+    parts = saved_parts(RESULTS)
     if lacking := [name for name in names if name not in parts or not parts[name]["is_finished"]]:
         sys.exit(f"benches/compare/run: --readme lacks results; first run with --only {' --only '.join(lacking)}")
     Report({name: parts[name] for name in names}).write_readmes()
@@ -121,9 +120,7 @@ def main():
     if options.readme:
         return write_readmes(options.only or PARTS)
     prepare(options)
-    # A smoke test must not replace real results.
-    out = OUT / "quick" if options.quick else OUT
-    out.mkdir(parents=True, exist_ok=True)
+    out = results_folder(options.quick)
     facts, is_complete = machine.describe(options.folder, server_binary(), ETCD), True
     for name in options.only or PARTS:
         is_complete &= Part(name, options, facts, out / f"{name}.json").run()

@@ -1,8 +1,9 @@
 """Measures rates and times, and prints each beside its target.
 
-    benches/compare/targets                   everything; about 3 hours
-    benches/compare/targets tls restore       only these
-    benches/compare/targets --quick           a smoke test, whose figures mean nothing
+    benches/compare/targets                        everything; about 3 hours
+    benches/compare/targets tls restore            only these
+    benches/compare/targets --quick                a smoke test, whose figures mean nothing
+    benches/compare/targets operations --readme    publishes the last table of `operations`
 
 A missed target is no error. The exit code is 1 if something could not be measured: a server died, a write was lost, or
 the machine lacks something. It needs root, 20 GiB of memory, and 80 GiB in ZOO_TEST_TMP (default: target/compare/data).
@@ -65,14 +66,19 @@ def parse():
     parser.add_argument("--no-set-up", action="store_true", help="skip the packages and the server's build. ZOO_SERVER may name a binary")
     parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build for `operations`; may be repeated")
     parser.add_argument("--rows", default="", metavar="PATTERN", help="only the rows of `operations` that match this regular expression")
+    parser.add_argument("--readme", action="store_true", help=f"measure nothing, but write the last `operations` to {operations.PAGE}")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:
         parser.error(f"there is no measurement {unknown[0]}; --help lists them")
+    if options.readme and (options.names != ["operations"] or options.quick or options.beside or options.rows):
+        parser.error("--readme writes only the whole table of `operations`; run `benches/compare/targets operations --readme`")
     return options
 
 
 def main():
     options = parse()
+    if options.readme:
+        return operations.publish()
     set_up(not options.no_set_up)
     if not os.access(server_binary(), os.X_OK):
         sys.exit(f"benches/compare/targets: cannot run {server_binary()}; omit --no-set-up, and unset ZOO_SERVER")

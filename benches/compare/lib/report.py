@@ -1,19 +1,25 @@
 """Turns the results of the comparison into tables and plots, for the HTML report and for the two README files."""
 
 import statistics
+import sys
 from pathlib import Path
 
 from benches.compare.lib import capped, machine, plot, threads
 from benches.compare.lib import workloads as work
 from benches.compare.lib.figures import markdown, number, only_median, spread
+from benches.compare.lib.pages import claim, replace_section
 from benches.compare.lib.sides import HEAP
 from tests.system import ROOT
 
 OURS, EPOLL, APACHE, ETCD = SIDES = ("zoo-server", "zoo-server on epoll", "Apache ZooKeeper", "etcd")
-BEGIN, END = "<!-- benches/compare/run --readme writes this -->", "<!-- to here -->"
+BEGIN = "<!-- benches/compare/run --readme writes this -->"
+CLAIM_BEGIN = "<!-- benches/compare/run --readme writes these ratios -->"
 CAPPED_SIDES = (OURS, APACHE, ETCD)
 CAPPED_BEGIN = "<!-- benches/compare/run --readme --only capped writes this -->"
 HEADLINES = [work.LONE_WRITE, work.READS, work.PIPELINED_READS, work.PIPELINED_WRITES, work.PIPELINED_WRITES_THREE]
+# The README's ratios cover every workload in which many clients only read, or only write, small znodes.
+CLAIMED_READS = [work.READS, work.MANY_READERS, work.PIPELINED_READS]
+CLAIMED_WRITES = [work.PIPELINED_WRITES, work.PIPELINED_WRITES_THREE]
 GARBAGE = f"Apache runs with {' '.join(HEAP)}, and its memory includes garbage."
 LEGEND = "A cell has the median of the rounds, then the lowest and the highest."
 CHART = "src/guide/images/throughput.svg"
@@ -62,11 +68,6 @@ def conditions(part):
     return f"Measured on {facts}. {setting} Rounds: {options['rounds']}{length}.{warning}"
 
 
-def replace_section(page, begin, text):
-    before, rest = Path(ROOT, page).read_text().split(begin)
-    Path(ROOT, page).write_text(f"{before}{begin}\n\n{text}\n\n{rest[rest.index(END) :]}")
-
-
 class Report:
     def __init__(self, parts):
         """`parts` has the results of each part, by its name. They may come from different runs."""
@@ -80,9 +81,9 @@ class Report:
         """The paragraphs before the tables."""
         runs, missing = {}, []
         for name, part in self.parts.items():
-            runs.setdefault(conditions(part), []).append(f"{name} ({part['machine']['load_average_at_start']:.1f})")
+            runs.setdefault(conditions(part), []).append(name)
             missing += part["missing"] + [f"the rest of the part “{name}”"] * (not part["is_finished"])
-        described = [f"{text} Parts, with the load average before their run: {', '.join(names)}." for text, names in runs.items()]
+        described = [text + f" Parts: {', '.join(names)}." * (len(runs) > 1) for text, names in runs.items()]
         legend = f"{LEGEND} {GARBAGE}" if self.results["memory"] else LEGEND
         return [*described, legend, *(f"Not measured: {what}." for what in missing)]
 
@@ -115,7 +116,7 @@ class Report:
 
     def is_overloaded(self, name, side):
         """Whether the server has missed the fixed rate. Its latency then measures a growing queue."""
-        runs = self.results["workloads"][name].get(side)
+        runs = self.results["workloads"].get(name, {}).get(side)
         return bool(runs and median(runs, FIGURES["Mean"][0]) < 0.99 * work.FIXED_RATES.get(name, 0))
 
     def throughput_plot(self, name):
@@ -151,22 +152,37 @@ class Report:
         groups = {workload.name: of for workload in HEADLINES if (of := rates(workload))}
         return plot.bars("Operations per second. Each workload has its own scale.", groups, number, (OURS,))
 
+    def ratios(self, workloads: list[work.Workload]) -> list[float]:
+        """Our median rates divided by Apache's."""
+        found = []
+        for workload in workloads:
+            of = self.results["workloads"].get(workload.name, {})
+            ours, apache = (median(of[side], FIGURES["Mean"][0]) if of.get(side) else 0 for side in (OURS, APACHE))
+            if not (ours and apache):
+                sys.exit(f"benches/compare/run: --readme lacks the rates of “{workload.name}”; repeat its part with --only")
+            found.append(ours / apache)
+        return found
+
     def headlines(self):
-        """The chart, and the medians that are no rates."""
-        name, facts = work.FIXED_RATE.name, self.parts["one"]["machine"]
+        """The medians that are no rates, and so are not in the chart."""
+        name, facts, options = work.FIXED_RATE.name, self.parts["one"]["machine"], self.parts["one"]["options"]
         runs = self.results["workloads"].get(name, {})
         p99 = ["overloaded" if self.is_overloaded(name, side) else cell(runs.get(side), *FIGURES["p99"], only_median) for side in SIDES]
         rows = [[f"{name}: p99", *p99], *self.others(only_median)[2]]
         table = markdown(["", OURS, EPOLL, f"{APACHE} {facts['apache']}", facts["etcd"]], rows)
-        return f"![Operations per second, as bars]({CHART})\n\n{table}\n\n{GARBAGE}"
+        setting = f"The chart and this table show medians of {options['rounds']} rounds, with {options['keys']:,} znodes"
+        return f"{setting} of {work.DATA_BYTES} bytes.\n\n{table}\n\n{GARBAGE}"
 
     def write_readmes(self):
         """The part `capped` has a section of its own, so it can be published without the others."""
         others = dict(self.parts)
-        if volume := others.pop("capped", None):
-            replace_section("benches/README.md", CAPPED_BEGIN, Report({"capped": volume}).text())
+        volume = others.pop("capped", None)
         if others:
             report = Report(others)
+            reads, writes = report.ratios(CLAIMED_READS), report.ratios(CLAIMED_WRITES)
+            replace_section("README.md", CLAIM_BEGIN, claim(reads, writes, others["one"]["machine"]["cores"]))
             replace_section("README.md", BEGIN, report.headlines())
             replace_section("benches/README.md", BEGIN, report.text())
             Path(ROOT, CHART).write_text(report.chart() + "\n")
+        if volume:
+            replace_section("benches/README.md", CAPPED_BEGIN, Report({"capped": volume}).text())

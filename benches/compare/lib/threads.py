@@ -1,7 +1,6 @@
-"""The CPU time and the wake-ups of our server's threads, and a model of larger machines that follows from them."""
+"""The CPU time and the wake-ups of our server's threads."""
 
 import re
-import statistics
 import time
 from collections import Counter
 from contextlib import suppress
@@ -12,7 +11,6 @@ from benches.compare.lib import workloads as work
 from benches.compare.lib.figures import spread
 
 SHARD_COUNTS = (1, 8, 30)
-MODEL_CORES = (8, 16, 32)
 # Only the pipelined writes need time, to include a snapshot.
 WRITES = replace(work.PIPELINED_WRITES, seconds=10)
 # By the number of servers.
@@ -73,23 +71,6 @@ def wake_up_table(results):
     return "Wake-ups per lone write", ["Shards", "All shards", "Replica", "Log", "Wake-up calls by shards and replica"], rows
 
 
-def estimate(by_shards, cores):
-    """The rate at which the busiest thread fills its core. The costs are those of the next larger number of shards."""
-    shards = cores - 2
-    runs = by_shards[str(min(count for count in SHARD_COUNTS if count >= shards))]
-    busiest = [max((run["shards us"] / shards, "shards"), (run["replica us"], "replica"), (run["log us"], "log")) for run in runs]
-    # A model deserves no more than two digits.
-    rates = [float(f"{1e6 / us:.2g}") for us, _ in busiest]
-    return f"{spread(rates, '/s')}, limit: {statistics.median_low(busiest)[1]}"
-
-
-def model_table(results):
-    # A lone write waits for the disk, and not for a core.
-    modeled = {name: of for name, of in results.items() if name != work.LONE_WRITE.name and len(of) == len(SHARD_COUNTS)}
-    rows = [[name, *(estimate(of, cores) for cores in MODEL_CORES)] for name, of in modeled.items()]
-    return "Servers with more cores: a model, not a measurement", ["Costs as in", *(f"{cores} cores" for cores in MODEL_CORES)], rows
-
-
 def tables(results):
     """`results` has the `costs` of each round, by the workload's name and the number of shards."""
-    return [table(results) for table in (cpu_table, wake_up_table, model_table)]
+    return [table(results) for table in (cpu_table, wake_up_table)]

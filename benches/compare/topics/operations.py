@@ -1,5 +1,6 @@
 """The time of every operation and command, beside Apache."""
 
+import json
 import os
 import statistics
 import sys
@@ -7,16 +8,17 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from benches.compare.lib import cases
+from benches.compare.lib import cases, machine
 from benches.compare.lib import workloads as work
 from benches.compare.lib.cases import Case, Cases
-from benches.compare.lib.figures import number, plain, with_unit
+from benches.compare.lib.figures import markdown, number, plain, with_unit
 from benches.compare.lib.load import Load
 from benches.compare.lib.measurement import MET, MISSED, Row, Run
+from benches.compare.lib.pages import RESULTS, replace_section, results_folder
 from benches.compare.lib.sides import HEAP, QUIET, in_turns, server_binary
 from benches.compare.lib.wire import SESSION_MS
 from tests.system.lib.releases import NEWEST, fetch
-from tests.system.lib.servers import Server
+from tests.system.lib.servers import Server, check_no_deaths
 from tests.system.lib.tls import tls_keys
 from tests.system.lib.web import admin_keys
 
@@ -29,6 +31,8 @@ LOAD_SECONDS, LOAD_WARM_UP_SECONDS, LOAD_ROUNDS = 0.5, 4, 3
 LOADS = [work.LIST_MIX, work.PIPELINED_READS, work.PIPELINED_WRITES, work.READS]
 KEYS = {"maxClientCnxns": 0, "maxSessionTimeout": SESSION_MS}
 NETTY = {"serverCnxnFactory": "org.apache.zookeeper.server.NettyServerCnxnFactory"}
+SAVED = "operations.json"
+PAGE, BEGIN = "benches/operations.md", "<!-- benches/compare/targets operations --readme writes this -->"
 
 
 class Cost(NamedTuple):
@@ -101,18 +105,39 @@ def loaded(run: Run, servers: list[Server], workload: work.Workload) -> Result:
     return workload.name, medians(len(servers), run.size(LOAD_ROUNDS), measure)
 
 
-def table(run: Run, results: list[Result]) -> Iterator[Row]:
-    def ratio(result: Result) -> float:
-        apache, ours, *_ = result[1]
-        return apache.wall / ours.wall
+def ratio(result: Result) -> float:
+    apache, ours, *_ = result[1]
+    return apache.wall / ours.wall
 
-    results = sorted(results, key=ratio)
+
+def cells(result: Result) -> list[str]:
+    return [*(with_unit(figure, "us") for cost in result[1] for figure in cost), f"{number(ratio(result))} ×"]
+
+
+def table(run: Run, results: list[Result]) -> Iterator[Row]:
     header = [f"{name}{figure}" for name in ("Apache", "ours", *run.other_builds) for figure in ("", " CPU")]
-    cells = [[*(with_unit(figure, "us") for cost in result[1] for figure in cost), f"{number(ratio(result))} ×"] for result in results]
-    header, *lines = plain(["", *header, "ratio"], [["", *each] for each in cells]).splitlines()
+    header, *lines = plain(["", *header, "ratio"], [["", *cells(result)] for result in results]).splitlines()
     yield Row("", header, "", "")
     for result, line in zip(results, lines):
         yield Row(result[0], line, f"≥ {RATIO_MIN} ×", MET if ratio(result) >= RATIO_MIN else MISSED)
+
+
+def save(run: Run, results: list[Result]) -> None:
+    """Keeps the costs of Apache and of our server for `publish`, without those of other builds."""
+    facts = machine.describe(os.environ["ZOO_TEST_TMP"], server_binary()) | {"apache": NEWEST}
+    saved = {"machine": facts, "results": [(name, costs[:2]) for name, costs in results]}
+    (results_folder(run.is_quick) / SAVED).write_text(json.dumps(saved))
+
+
+def publish() -> None:
+    if not (RESULTS / SAVED).exists():
+        sys.exit("benches/compare/targets: --readme lacks results; first run `benches/compare/targets operations`")
+    saved = json.loads((RESULTS / SAVED).read_text())
+    rows = [[name, *cells((name, [Cost(*cost) for cost in costs]))] for name, costs in saved["results"]]
+    header = ["Operation", "Apache: time", "Apache: CPU", "zoo-server: time", "zoo-server: CPU", "Ratio"]
+    about = f"Measured on {machine.in_words(saved['machine'], with_load=False)}."
+    legend = "The ratio is Apache's time divided by ours, so Apache is faster below 1. The lowest ratio comes first."
+    replace_section(PAGE, BEGIN, f"{about}\n\n{legend}\n\n{markdown(header, rows)}")
 
 
 def operations(run: Run) -> Iterator[Row]:
@@ -122,7 +147,13 @@ def operations(run: Run) -> Iterator[Row]:
         results = [loaded(run, servers, workload) for workload in LOADS if run.is_wanted(workload.name)]
         results += [result for group in cases.PLAIN for result in timed(run, servers, group)]
     # Apache needs Netty for TLS, which would also replace its default for the plain port.
-    results += timed(run, start(run, tls_keys, NETTY), cases.tls)
+    with Run(run.is_quick, run.other_builds) as tls_run:
+        results += timed(run, start(tls_run, tls_keys, NETTY), cases.tls)
+    results.sort(key=ratio)
+    # A death voids the figures, and a selection of rows must not replace the whole table.
+    check_no_deaths()
+    if not run.rows:
+        save(run, results)
     yield from table(run, results)
 
 
