@@ -6,7 +6,7 @@ import statistics
 import sys
 import time
 from collections.abc import Callable, Iterator
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from benches.compare.lib import cases, machine
 from benches.compare.lib import workloads as work
@@ -53,7 +53,8 @@ def cpu_seconds(server: Server) -> float:
 
 def cost_of(server: Server, case: Case, seconds: float) -> Cost:
     """Repeats a case for this long, and at least once."""
-    walls, cpu, end = [], 0.0, time.monotonic() + seconds
+    walls: list[float] = []
+    cpu, end = 0.0, time.monotonic() + seconds
     while not walls or time.monotonic() < end:
         if case.before:
             case.before()
@@ -68,13 +69,13 @@ def cost_of(server: Server, case: Case, seconds: float) -> Cost:
 
 
 def medians(count: int, rounds: int, measure: Callable[[int], Cost]) -> list[Cost]:
-    found = [[] for _ in range(count)]
+    found: list[list[Cost]] = [[] for _ in range(count)]
     for side in in_turns(range(count), rounds):
         found[side].append(measure(side))
     return [Cost(*map(statistics.median, zip(*costs))) for costs in found]
 
 
-def start(run: Run, keys: Callable[[], dict], apache_keys: dict) -> list[Server]:
+def start(run: Run, keys: Callable[[], dict[str, Any]], apache_keys: dict[str, str]) -> list[Server]:
     """Apache, our server, and the other builds."""
     apache = run.server(KEYS | keys() | apache_keys, f"apache@{fetch(NEWEST).class_path}", jvm_flags=[*HEAP, *QUIET])
     return [apache, *(run.server(KEYS | keys(), binary=os.path.abspath(binary)) for binary in (server_binary(), *run.other_builds))]
@@ -87,7 +88,7 @@ def timed(run: Run, servers: list[Server], group: Callable[[Server, int], Cases]
             continue
         for server, case in zip(servers, sides):
             cost_of(server, case, run.size(ROW_WARM_UP_SECONDS if server.kind == "apache" else 0, 0))
-        yield sides[0].name, medians(len(sides), run.size(ROUNDS), lambda at, sides=sides: cost_of(servers[at], sides[at], ROUND_SECONDS))
+        yield sides[0].name, medians(len(sides), run.size(ROUNDS), lambda at: cost_of(servers[at], sides[at], ROUND_SECONDS))
 
 
 def loaded(run: Run, servers: list[Server], workload: work.Workload) -> Result:
