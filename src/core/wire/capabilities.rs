@@ -18,29 +18,14 @@ impl Capabilities {
     /// The capabilities of an Apache server.
     pub const NONE: Self = Self(0);
 
-    /// As leader, the server accepts PING as a keepalive from a learner that is still synchronizing.
-    pub const KEEPALIVE: Self = Self(1);
-
-    /// The server supports closing a session in several transactions. It never lets a client resume a partly closed
-    /// session. It also accepts that the leader answers requests of different sessions out of order.
-    pub const STEPWISE_CLOSE: Self = Self(1 << 1);
-
-    /// The server confirms a handover, which is a reconfiguration that names another leader.
-    ///
-    /// If both a leader and its learner have this capability, the learner waits for a confirmation before it
-    /// disconnects. It saves the new configuration, and reports that with a SYNC packet whose zxid is the
-    /// configuration's version. The leader echoes that packet once a quorum has saved the configuration. If no
-    /// confirmation comes, the learner leaves after a timeout.
-    pub const HANDOVER_ACK: Self = Self(1 << 2);
+    /// The four flags that each of our servers sends. Other builds test them singly, so all of them stay on the wire.
+    const OURS: Self = Self(0b10_0111);
 
     /// The server supports a session key.
     const SESSION_KEY: Self = Self(1 << 3);
 
     /// The server has a session key in use.
     const SESSION_KEY_IN_USE: Self = Self(1 << 4);
-
-    /// The server takes part in a transfer of the leadership. As leader, it logs a record for each session that moves.
-    pub const TRANSFER: Self = Self(1 << 5);
 
     /// The server evaluates ClickHouse Keeper's writes, and knows the packet KEEPERWRITES.
     pub const KEEPER_WRITES: Self = Self(1 << 6);
@@ -55,8 +40,24 @@ impl Capabilities {
             KeyUse::Unused => Self::SESSION_KEY.0,
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
-        let always = Self::KEEPALIVE.0 | Self::STEPWISE_CLOSE.0 | Self::HANDOVER_ACK.0 | Self::TRANSFER.0;
-        Self(always | Self::END_SESSION.0 | key)
+        Self(Self::OURS.0 | Self::END_SESSION.0 | key)
+    }
+
+    /// Whether the server is one of ours, and not Apache's. Each of our servers has these features:
+    ///
+    /// - As leader, it accepts PING as a keepalive from a learner that is still synchronizing.
+    /// - It supports closing a session in several transactions, and never lets a client resume a partly closed session.
+    ///   It also accepts that the leader answers requests of different sessions out of order.
+    /// - It takes part in a transfer of the leadership. As leader, it logs a record for each session that moves.
+    /// - It knows the packet DISKROOM.
+    /// - It confirms a handover, which is a reconfiguration that names another leader.
+    ///
+    /// In a handover between our servers, the learner waits for the confirmation before it disconnects. It saves the
+    /// new configuration, and reports that with a SYNC packet whose zxid is the configuration's version. The leader
+    /// echoes that packet once a quorum has saved the configuration. If no confirmation comes, the learner leaves after
+    /// a timeout.
+    pub const fn is_ours(self) -> bool {
+        self.contains(Self::OURS)
     }
 
     /// Adds `other` to this set if `is_added`.
@@ -111,8 +112,8 @@ mod tests {
 
     #[test]
     fn unknown_flags_are_ignored() {
-        let later = Capabilities::decode(&mut Reader::new(b"zooc\xff\0\0\x01")).expect("the tag is there");
-        assert!(later.contains(Capabilities::KEEPALIVE) && !later.contains(Capabilities::HANDOVER_ACK));
+        let later = Capabilities::decode(&mut Reader::new(b"zooc\xff\0\0\x27")).expect("the tag is there");
+        assert!(later.is_ours() && !later.contains(Capabilities::END_SESSION));
         assert_eq!(later.key_use(), KeyUse::Unable);
     }
 }

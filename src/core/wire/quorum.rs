@@ -76,7 +76,7 @@ packet_types! {
     PING = 5;
     /// Learner to leader: asks whether a session is alive. Leader to learner: the answer.
     REVALIDATE = 6;
-    /// With a zxid other than 0, see [`Capabilities::HANDOVER_ACK`]. Otherwise, leader to learner: completes the
+    /// With a zxid other than 0, see [`Capabilities::is_ours`]. Otherwise, leader to learner: completes the
     /// learner's oldest pending sync. The leader has sent all transactions that the sync waits for.
     SYNC = 7;
     /// Leader to observer: a committed transaction.
@@ -104,7 +104,7 @@ packet_types! {
     /// Leader to observer: a committed configuration to activate.
     INFORMANDACTIVATE = 19;
     /// Leader to follower: asks whether it could lead. The answer has the same type. Its zxid is 0 for no, or else 1.
-    /// The question's data may name a preferred leader. This type and the next two need [`Capabilities::TRANSFER`].
+    /// The question's data may name a preferred leader. This type and the next two need [`Capabilities::is_ours`].
     CANVASS = 100;
     /// Leader to learner: the term is over. The zxid is the id of the next leader, and the data says why.
     SUCCESSOR = 101;
@@ -114,7 +114,7 @@ packet_types! {
     /// otherwise. Apache has no such packet.
     KEEPERWRITES = 104;
     /// Follower to leader: a [`DiskRoom`]. Leader to learner: 0 if no quorum has disk space, or else -1. It is sent after each change, and
-    /// needs [`Capabilities::TRANSFER`].
+    /// needs [`Capabilities::is_ours`].
     DISKROOM = 105;
     /// Learner to leader: an operator wants to end the session whose id is the zxid. This type and the next need
     /// [`Capabilities::END_SESSION`].

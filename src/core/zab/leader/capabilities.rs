@@ -20,12 +20,12 @@ pub(super) struct Features {
 impl Leader {
     /// Whether this learner supports closing a session in several transactions.
     pub fn supports_stepwise_close(&self, link: LinkId) -> bool {
-        self.learner_has(link, Capabilities::STEPWISE_CLOSE)
+        self.capabilities_of(link).is_ours()
     }
 
     /// Whether this leader may split the closing of a session into several transactions.
     pub fn voters_support_stepwise_close(&self) -> bool {
-        self.other_voters_have(Capabilities::STEPWISE_CLOSE, false)
+        self.all_other_voters(Capabilities::is_ours, false)
     }
 
     /// Whether the members may advertise ClickHouse Keeper's writes to their clients.
@@ -37,8 +37,9 @@ impl Leader {
     }
 
     pub(super) fn update_keeper_writes(&mut self) {
+        let has_keeper_writes = |reported: Capabilities| reported.contains(Capabilities::KEEPER_WRITES);
         let offers = self.options.has_keeper_writes
-            && self.other_voters_have(Capabilities::KEEPER_WRITES, self.options.assumes_keeper_writes);
+            && self.all_other_voters(has_keeper_writes, self.options.assumes_keeper_writes);
         // A reconfiguration may add a voter before it connects.
         self.options.assumes_keeper_writes |= offers;
         if std::mem::replace(&mut self.features.offers_keeper_writes, offers) != offers {
@@ -56,15 +57,17 @@ impl Leader {
     }
 
     pub(super) fn learner_has(&self, link: LinkId, wanted: Capabilities) -> bool {
+        self.capabilities_of(link).contains(wanted)
+    }
+
+    fn capabilities_of(&self, link: LinkId) -> Capabilities {
         let reported = self.links.get(&link).and_then(|link| self.features.reported.get(&link.server));
-        reported.is_some_and(|reported| reported.contains(wanted))
+        reported.copied().unwrap_or(Capabilities::NONE)
     }
 
     /// `if_unknown` stands for a voter that has not connected in this term.
-    fn other_voters_have(&self, wanted: Capabilities, if_unknown: bool) -> bool {
+    fn all_other_voters(&self, test: impl Fn(Capabilities) -> bool, if_unknown: bool) -> bool {
         let mut others = self.membership().participants().filter(|member| member.id != self.options.my_id);
-        others.all(|member| {
-            self.features.reported.get(&member.id).map_or(if_unknown, |reported| reported.contains(wanted))
-        })
+        others.all(|member| self.features.reported.get(&member.id).map_or(if_unknown, |reported| test(*reported)))
     }
 }

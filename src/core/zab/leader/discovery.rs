@@ -9,7 +9,6 @@ use super::{Leader, LeaderAction, LeaderPhase, LinkId};
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::quorum::{Answers, Membership};
 use crate::time::Instant;
-use crate::wire::capabilities::Capabilities;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
 use crate::wire::trust::Trust;
@@ -104,8 +103,8 @@ impl Leader {
         link.stage = Handshake::AwaitEpoch;
         link.accepted = accepted;
         link.config_version = info.config_version;
-        link.reports_saved = info.capabilities.contains(Capabilities::HANDOVER_ACK);
-        if info.capabilities.contains(Capabilities::TRANSFER) {
+        link.reports_saved = info.capabilities.is_ours();
+        if info.capabilities.is_ours() {
             link.candidacy = Candidacy::Unwilling;
         }
         self.features.reported.insert(server, info.capabilities);

@@ -15,7 +15,6 @@ use super::link::{Handshake, Link};
 use super::{Leader, LinkId};
 use crate::ids::SessionId;
 use crate::time::Instant;
-use crate::wire::capabilities::Capabilities;
 
 /// The send times of the pings. The leader uses them to determine when a quorum last confirmed its leadership.
 #[derive(Debug, Default)]
@@ -50,7 +49,7 @@ impl Leader {
     /// Whether the followers would replace this leader before `syncLimit` if it fell silent. They do not if that is turned
     /// off, or if an Apache server could win. It would expire sessions while this leader's lease still runs (S12).
     pub fn can_fail_over(&self) -> bool {
-        let is_ours = |id| self.features.reported.get(&id) != Some(&Capabilities::NONE);
+        let is_ours = |id| self.features.reported.get(&id).is_none_or(|reported| reported.is_ours());
         self.options.settings.failover().is_some() && self.membership().participants().all(|voter| is_ours(voter.id))
     }
 

@@ -24,7 +24,6 @@ use super::{Leader, LeaderAction, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::lineage::Lineage;
 use crate::time::Instant;
-use crate::wire::capabilities::Capabilities;
 use crate::wire::quorum::{PacketType, QuorumPacket};
 use crate::zab::History;
 
@@ -147,7 +146,7 @@ impl Leader {
     }
 
     pub(super) fn is_apache(&self, server: ServerId) -> bool {
-        self.features.reported.get(&server).is_none_or(|reported| *reported == Capabilities::NONE)
+        self.features.reported.get(&server).is_none_or(|reported| !reported.is_ours())
     }
 
     fn measure_log(&mut self, id: LinkId) {

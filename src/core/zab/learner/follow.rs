@@ -75,7 +75,7 @@ impl Learner {
                 self.act(LearnerAction::TouchesWanted);
                 Ok(())
             }
-            PacketType::SYNC if self.leader_has(Capabilities::HANDOVER_ACK) && zxid != Zxid::ZERO => {
+            PacketType::SYNC if self.leaders_capabilities.is_ours() && zxid != Zxid::ZERO => {
                 self.act(LearnerAction::HandoverConfirmed);
                 Ok(())
             }
@@ -224,7 +224,7 @@ impl Learner {
     /// Whether the leader answers [`Learner::report_handover_saved`]. Apache's leader does not. A learner that is still
     /// synchronizing cannot ask.
     pub fn supports_handover_ack(&self) -> bool {
-        self.leader_has(Capabilities::HANDOVER_ACK) && self.phase == LearnerPhase::Following
+        self.leaders_capabilities.is_ours() && self.phase == LearnerPhase::Following
     }
 
     /// Asks a leader that hands over whether a quorum has saved the configuration with this `version`. The caller must
@@ -237,7 +237,7 @@ impl Learner {
 
     /// Whether the leader can transfer its leadership, and logs the moves of sessions. Apache's leader does neither.
     pub const fn supports_transfer(&self) -> bool {
-        self.leader_has(Capabilities::TRANSFER)
+        self.leaders_capabilities.is_ours()
     }
 
     /// Tells the leader of the room on this server's volume, if that has changed. Call this only while serving.

@@ -10,7 +10,7 @@
 //! - Packets are queued while a synchronization step waits for the disk.
 //!
 //! Installing a large snapshot may take minutes. To keep the link open during that time, the learner sends PING twice
-//! per tick. It does so only if the leader accepts such keepalive pings ([`Capabilities::KEEPALIVE`]). That leader then
+//! per tick. It does so only if the leader accepts such keepalive pings ([`Capabilities::is_ours`]). That leader then
 //! sends nothing until the snapshot is installed.
 //!
 //! An Apache leader does not accept keepalive pings, and closes the link after `initLimit`.
@@ -417,9 +417,9 @@ impl Learner {
     pub fn timer(&self) -> Option<Instant> {
         match self.phase {
             LearnerPhase::Dead | LearnerPhase::SavingAccepted => None,
-            phase if phase.is_blocked() => self
-                .leader_has(Capabilities::KEEPALIVE)
-                .then(|| self.last_keepalive + self.options.settings.half_tick()),
+            phase if phase.is_blocked() => {
+                self.leaders_capabilities.is_ours().then(|| self.last_keepalive + self.options.settings.half_tick())
+            }
             LearnerPhase::AwaitUpToDate | LearnerPhase::Following => {
                 let silent_until = self.last_received + self.options.settings.sync_timeout();
                 Some(
@@ -433,7 +433,7 @@ impl Learner {
 
     /// Sends a keepalive ping with this learner's progress, if the leader accepts such pings.
     fn send_keepalive(&mut self, zxid: Zxid) {
-        if self.leader_has(Capabilities::KEEPALIVE) {
+        if self.leaders_capabilities.is_ours() {
             self.send(QuorumPacket::new(PacketType::PING, zxid));
         }
     }
@@ -443,7 +443,7 @@ impl Learner {
     /// Records that pile up while they wait for a COMMIT or for UPTODATE do not cause this back-pressure. The learner
     /// must keep reading to receive that packet.
     pub const fn is_full(&self) -> bool {
-        let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.leader_has(Capabilities::KEEPALIVE);
+        let is_installing = matches!(self.phase, LearnerPhase::Installing) && self.leaders_capabilities.is_ours();
         let bytes_max = if is_installing { INSTALLING_BYTES_MAX } else { self.options.settings.queues.waiting / 4 };
         self.phase.is_blocked() && self.waiting_bytes > bytes_max
     }
@@ -538,8 +538,8 @@ impl Learner {
     }
 
     /// Whether the leader is an Apache server. Meaningful once LEADERINFO has arrived.
-    pub fn has_apache_leader(&self) -> bool {
-        self.leaders_capabilities == Capabilities::NONE
+    pub const fn has_apache_leader(&self) -> bool {
+        !self.leaders_capabilities.is_ours()
     }
 
     /// The key status that the leader announced: whether it supports a session password key, and whether it uses one.
