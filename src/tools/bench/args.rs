@@ -57,7 +57,6 @@ Exit codes:
     after_help = AFTER_HELP,
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    mut_arg("server", |arg| arg.alias("hosts")),
     override_usage = "zoo-server bench [OPTIONS] WORKLOAD\n       zoo-server bench report RUN.json... -o REPORT.html"
 )]
 pub(crate) struct BenchArgs {

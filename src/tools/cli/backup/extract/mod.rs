@@ -37,7 +37,7 @@ const REPEAT: &str = "remove the cause, and run the command again; it continues 
 
 /// Options of `backup extract`.
 #[derive(Args, Clone, Debug)]
-#[command(mut_arg("server", |arg| arg.alias("into")), after_help = "\
+#[command(after_help = "\
 Missing znodes are created with their data, ACL and sequence counter, and so are missing ancestors. Changed znodes get \
 their archived data and ACL back, unless they were changed after a deletion in the subtree. Then they are conflicts, and so \
 are znodes that were created again. Conflicts stay as they are, and the command exits with 1, also with --dry-run. Nothing \
