@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
 from benches.binaries import bench_binary
-from benches.compare.lib.wire import DATA, Request, Wire, batch, create, delete, multis
+from benches.compare.lib.wire import DATA, Acl, Batch, Request, Wire, batch, create, delete, multis
 from tests.system.lib import keeper
 from tests.system.lib.client import NO_NODE, NODE_EXISTS, OK
 from tests.system.lib.frames import (
@@ -65,7 +65,7 @@ def children_of(parent: str, count: int, name: str = "child") -> list[str]:
     return [f"{parent}/{name}-{number:010}" for number in range(count)]
 
 
-def fill(wire: Wire, parent: str, count: int, flags: int = 0, acls: list = OPEN) -> list[str]:
+def fill(wire: Wire, parent: str, count: int, flags: int = 0, acls: list[Acl] = OPEN) -> list[str]:
     paths = children_of(parent, count)
     wire.write([create(parent), *(create(path, flags, acls, b"") for path in paths)])
     return paths
@@ -191,13 +191,14 @@ def ephemerals(server: Server, large: int) -> Cases:
         yield from commands(server, ["dump"], f", {count:,} ephemerals")
         wire.close()
     for count in (100, large // 5):
-        owners, creates = [], [batch(each) for each in multis(create(path, EPHEMERAL) for path in children_of("/owned-100", count))]
+        owners: list[Wire] = []
+        creates = [batch(each) for each in multis(create(path, EPHEMERAL) for path in children_of("/owned-100", count))]
 
-        def own(owners: list[Wire] = owners, creates: list = creates) -> None:
+        def own(owners: list[Wire] = owners, creates: list[Batch] = creates) -> None:
             owners.append(Wire(server))
             [*map(owners[0].ask, creates)]
 
-        yield Case(f"closeSession, {count:,} ephemerals", lambda owners=owners: owners.pop().close(), own)
+        yield Case(f"closeSession, {count:,} ephemerals", lambda: owners.pop().close(), own)
 
 
 def four_letters(server: Server, word: str) -> None:
@@ -238,7 +239,7 @@ def watches(server: Server, large: int) -> Cases:
                 pass
             watchers.append(Wire(server))
 
-        yield Case(f"setWatches, {count:,} paths", lambda watchers=watchers, restore=restore: watchers[0].ask(restore), reconnect)
+        yield Case(f"setWatches, {count:,} paths", lambda: watchers[0].ask(restore), reconnect)
         watchers.pop().close()
     for count in (5, large // 20):
         watchers = [Wire(server) for _ in range(count)]

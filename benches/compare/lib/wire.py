@@ -16,6 +16,7 @@ MULTI_OPS = 1000
 DATA = bytes(100)
 
 Request = tuple[int, bytes]
+Acl = tuple[int, str, str]
 
 _buffer = memoryview(bytearray(64 << 20))
 
@@ -38,7 +39,7 @@ def multis(requests: Iterable[Request], op: int = Op.MULTI) -> list[Request]:
     return [(op, multi_body(part)) for part in iter(lambda: list(itertools.islice(rest, MULTI_OPS)), [])]
 
 
-def create(path: str, flags: int = 0, acls: list = OPEN, data: bytes = DATA) -> Request:
+def create(path: str, flags: int = 0, acls: list[Acl] = OPEN, data: bytes = DATA) -> Request:
     return Op.CREATE, create_body(path, data, acls, flags)
 
 
