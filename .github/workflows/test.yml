@@ -49,6 +49,11 @@ jobs:
           key: ${{ matrix.group }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.group == 'system' || matrix.group == 'full'
+      # Otherwise the set-up would install Debian's npm, which takes hundreds of packages.
+      - uses: actions/setup-node@v4
+        if: matrix.group == 'lint'
+        with:
+          node-version: 22
       - run: tests/run ${{ matrix.group }}
       - uses: actions/upload-artifact@v4
         if: failure()
