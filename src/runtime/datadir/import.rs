@@ -128,6 +128,9 @@ impl DataDir {
 
     /// Reads Apache's data. If this server is an ensemble member, it also reads the epochs. A member tolerates a corrupted
     /// or missing record: it stops reading there, and later gets the remaining transactions from the leader.
+    ///
+    /// A member that lacks the whole log folder imports its snapshot, and needs a leader that has later writes. If all
+    /// members lack that folder, they wait until the operator mounts it, or creates `initialize`.
     fn read_apache(&self, apache: &FolderSummary, cut_at: Option<Zxid>) -> Result<Reading, Error> {
         let ([_, log_folder], is_member) = (self.layout.apache(), self.recovery.is_member);
         // Apache creates its log folder at its first start. If that folder is missing, its volume is probably not mounted.

@@ -328,7 +328,9 @@ async fn run(
         if !shared.per_address.try_add(address, port_kind, limits.per_address) {
             tracing::warn!(
                 target: "client",
-                %address, max = limits.per_address, "too many connections from one address (maxClientCnxns), closing connection"
+                %address, max = limits.per_address,
+                "too many connections from one address (maxClientCnxns), closing connection; raise that limit, unless \
+                 `cons` shows that the application leaks connections. All clients behind a proxy or NAT share one address"
             );
             shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;

@@ -347,7 +347,8 @@ fn log_file_event(event: &FileEvent) {
                 target: "storage",
                 files = files.join(", "),
                 "another program removed or changed data files that the server needs; writes wait until they are \
-                 restored. Remove old files only with `zoo-server purge`, and stop the server before a reset"
+                 restored. Stop that program, but not this server, which may have the only copy. Remove old files only \
+                 with `zoo-server purge`, and stop the server before a reset"
             );
         }
         FileEvent::RestoreFailed { error } => tracing::error!(

@@ -254,7 +254,9 @@ fn apache_failed(error: &StorageError, layout: &Layout) -> Failure {
         StorageError::Disk(_) => "let the server's user read the folder and every file in it".to_owned(),
         StorageError::Foreign { .. } => "correct dataDir and dataLogDir, or move the file".to_owned(),
         StorageError::Missing { .. } => {
-            "restore the snapshots; if the log has the whole history, set snapshot.trust.empty=true".to_owned()
+            "restore the snapshots; if the log has the whole history, set snapshot.trust.empty=true. In an ensemble, you \
+             can instead move version-2 away: the leader sends the data"
+                .to_owned()
         }
         _ => "restore the file from a copy; in an ensemble, move version-2 away: the leader sends the data".to_owned(),
     };

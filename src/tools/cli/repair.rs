@@ -158,7 +158,8 @@ fn failed(error: &RepairError, config: &Config) -> Failure {
              nothing was changed"
         ),
         RepairError::NoBeginning => {
-            "run `zoo-server backup restore`, or `zoo-server discard` if other members have the data; nothing was changed"
+            "run `zoo-server backup restore`, or `zoo-server discard` if other members have the data. If \
+             they are damaged too, repair one of them; nothing was changed"
                 .to_owned()
         }
         RepairError::Overtaken => "start the member".to_owned(),

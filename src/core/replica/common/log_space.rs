@@ -109,7 +109,7 @@ impl LogSpace {
         has_changed
     }
 
-    /// The length of the longest record for which the volume has room.
+    /// The length of the longest record for which the volume has room: half of the spare space, or the usual length.
     pub(crate) fn record_room(&self) -> u64 {
         (self.room.spare / 2).max(self.room.record_len as u64)
     }

@@ -52,7 +52,7 @@ fn log(cx: &Context<'_>, trust: Trust) {
         Trust::Empty | Trust::Recovering => tracing::info!(
             target: "ensemble",
             "this member has no data but the ensemble does; its vote does not count in elections until it has \
-             synchronized with the leader"
+             synchronized with the leader. Unless the member is new, check that its dataDir is mounted and persistent"
         ),
         Trust::Diverged => tracing::error!(
             target: "ensemble",

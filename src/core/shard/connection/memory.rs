@@ -126,7 +126,8 @@ impl MemoryUsage {
         self.read_request_bytes_max().max(spare / 8 * 7)
     }
 
-    /// The memory for this shard's cached lists. They give way to the buffers.
+    /// The memory for this shard's cached lists. Those of all shards take at most a sixteenth of the budget, and
+    /// give way to the buffers.
     pub(crate) fn cached_bytes_max(&self) -> usize {
         if self.is_tight() { 0 } else { self.budget().min(self.spare()) / 16 / self.shared.shards().max(1) }
     }

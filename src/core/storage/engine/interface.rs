@@ -153,7 +153,7 @@ pub struct Room {
     pub snapshot_len: Option<u64>,
     /// While the state is not [`RoomState::Full`], the log soon grants a record of `record_len` and `reserve` besides.
     pub record_len: usize,
-    /// See `record_len`.
+    /// See `record_len`. On a full disk, the default lasts for about 500 sessions, or as many refused writes.
     pub reserve: u64,
 }
 

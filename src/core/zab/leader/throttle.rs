@@ -1,7 +1,8 @@
 //! Slows down commits for a voter that cannot catch up because clients write too fast.
 //!
 //! Clients can write as fast as the ensemble's disks allow. A joining voter's disk is usually no faster, so that voter
-//! would never catch up. Until it does, the ensemble tolerates one failure fewer.
+//! would never catch up. Until it does, the ensemble tolerates one failure fewer. A learner catches up only if
+//! clients write less during one round trip than the leader's [`History`] holds.
 //!
 //! The leader measures a catch-up in *passes*. In each pass, it sends the records that were committed during the
 //! previous pass. Normally, each pass is much smaller than the previous one. If a pass does not shrink by half, the
