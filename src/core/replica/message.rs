@@ -364,6 +364,9 @@ pub struct HistoryReport {
     pub has_damaged_files: bool,
     /// Whether the member is empty although its archive is not, and has seen no server with data.
     pub awaits_data: bool,
+    /// Whether a leader was elected, and has not answered this member on its quorum port. On that leader: whether it has no
+    /// learner.
+    pub lacks_link: bool,
 }
 
 /// A learner as its leader sees it.

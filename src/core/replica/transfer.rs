@@ -14,7 +14,8 @@ pub enum Transfer {
 }
 
 /// Why a transfer does not begin.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, serde::Serialize, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the messages explain the variants")]
 pub enum TransferRefused {
     #[error("this server is standalone")]

@@ -7,11 +7,6 @@ use zoo_core::wire::trust::Trust;
 
 use super::wire;
 
-/// The remedy of a member whose vote does not count yet. It is wrong if the other voters run.
-pub(crate) const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
-    write. If they run, this member is cut off from them, so check the network. If they are lost for good, create the file `initialize` in this member's dataDir and restart it. That can \
-    lose acknowledged writes.";
-
 /// How far a member's history is trusted, and what the member waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Diagnosis {
@@ -30,12 +25,45 @@ pub struct Diagnosis {
 pub struct Explanation {
     /// What ends the wait.
     pub wait: Wait,
+    /// Why it waits.
+    #[serde(default, rename = "wait_cause")]
+    pub cause: Cause,
     /// A clause in lower case.
     #[serde(deserialize_with = "wire::text")]
     pub reason: String,
     /// What to do, in whole sentences.
     #[serde(deserialize_with = "wire::text")]
     pub remedy: String,
+}
+
+/// Why a member does not serve. Programs decide by this, because the texts can change.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Cause {
+    /// Too few votes count.
+    NoLeader,
+    /// The member has no data or may have lost writes, so its own vote does not count.
+    VoteIgnored,
+    /// A leader was elected, but its quorum port has not answered. On that leader: no member has connected.
+    NoLink,
+    /// The member takes the leader's history, or gives its own.
+    Synchronizing,
+    /// The leader lacks committed writes of this member.
+    Diverged,
+    /// A candidate lacks committed writes of this member.
+    Declined,
+    /// The member has set damaged files aside, or has lost its log.
+    DamagedFiles,
+    /// The member has no data, although it should have some.
+    AwaitsData,
+    /// The member's tree differs from the leader's.
+    WrongTree,
+    /// The member was restored, and has met no leader with the same data.
+    Restored,
+    /// The member runs another release, which sends another cause or none.
+    #[default]
+    #[serde(other)]
+    Unknown,
 }
 
 /// What a member that does not serve waits for.
@@ -76,7 +104,7 @@ impl Diagnosis {
             let ids: Vec<_> = self.waits_for.iter().map(|id| id.0.to_string()).collect();
             text += &format!("zk_waits_for\t{}\n", ids.join(","));
         }
-        if let Some(Explanation { wait, reason, remedy }) = &self.explanation {
+        if let Some(Explanation { wait, reason, remedy, .. }) = &self.explanation {
             text += &format!("zk_wait_kind\t{}\nzk_wait_reason\t{reason}\nzk_wait_remedy\t{remedy}\n", wait.name());
         }
         text
@@ -92,8 +120,12 @@ mod tests {
 
     #[test]
     fn json_keeps_every_field() {
-        let explanation =
-            Some(Explanation { wait: Wait::Election, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
+        let explanation = Some(Explanation {
+            wait: Wait::Election,
+            cause: Cause::NoLink,
+            reason: "it is odd".to_owned(),
+            remedy: "Mend it.".to_owned(),
+        });
         let waiting = Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2), ServerId(3)], explanation };
         for diagnosis in [waiting, Diagnosis::default()] {
             assert_eq!(from_value::<Diagnosis>(json!(diagnosis)).unwrap(), diagnosis);

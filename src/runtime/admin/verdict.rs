@@ -1,13 +1,21 @@
-//! Judges an ensemble by the health of its servers, for `zoo-server status` and the web console.
+//! Judges an ensemble by the answers of its servers, for `zoo-server status` and the web console.
 //!
-//! The two callers know different things. The console has the configuration and evidence about every member, while
-//! `status` has only the responses of the addresses that it was given or has found. More knowledge makes the wording more precise.
-//! The rules for the level are the same.
+//! [`judge`] is a pure function, and does not know who calls it.
+//!
+//! | file | purpose |
+//! |---|---|
+//! | `seen` | the facts: what each address has answered |
+//! | `standing`, `server` | what each answer means: whether the server is up, down or unknown |
+//! | `outage`, `problems` | why clients cannot write; what else needs an operator |
+//! | `remedy` | what to do about one server |
+//! | `stop` | whether the ensemble goes on without one member |
 
 mod outage;
 mod problems;
 mod remedy;
+mod seen;
 mod server;
+mod standing;
 mod stop;
 #[cfg(test)]
 mod tests;
@@ -18,8 +26,11 @@ use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
 
 use self::problems::Problem;
-pub use self::server::{Finding, Port, Server};
-use self::server::{listed, names};
+pub use self::seen::{Answer, Details, Learner, LearnerRole, Miss, Port, Report, Seen};
+pub(crate) use self::server::{Conjunction, names};
+use self::server::{Server, listed};
+pub use self::standing::{Scope, Standing};
+use self::standing::{Witnesses, serves_writes};
 pub use self::stop::CanStop;
 use super::health::Level;
 
@@ -35,90 +46,108 @@ pub struct Verdict {
     pub title: &'static str,
     /// Why the ensemble has this level. Each reason is a clause in lower case. There is at least one.
     pub reasons: Vec<String>,
+    /// The most urgent reasons, as one sentence.
+    pub headline: String,
     /// What the state means for clients.
     pub detail: String,
     /// What to do, most urgent first.
     pub advice: Vec<String>,
-    /// For each server in turn, what to do about its state. Each warning has its own remedy.
-    pub remedies: Vec<Option<String>>,
-    /// The number of voters, if a server has reported it.
+    /// One for each of the servers that were seen, in their order.
+    pub servers: Vec<Finding>,
+    /// The number of voters, if it is known.
     pub voters: Option<u64>,
 }
 
-impl Verdict {
-    /// Judges these servers. If the caller knows the ensemble's `membership`, `servers` must include every member.
-    pub fn of(servers: &[Server], membership: Option<&Membership>) -> Self {
-        Ensemble { servers, membership, is_alone: false }.judge()
-    }
-
-    /// Judges only these servers, whatever the other members do.
-    pub fn of_only(servers: &[Server]) -> Self {
-        Ensemble { servers, membership: None, is_alone: true }.judge()
-    }
-
-    /// The most urgent reasons, as one sentence.
-    pub fn headline(&self) -> String {
-        let text = match &self.reasons[..] {
-            [first, second] => format!("{first}, and {second}"),
-            [first, rest @ ..] if !rest.is_empty() => format!("{first}, with {} more problems", rest.len()),
-            only => only.concat(),
-        };
-        sentence(&text)
-    }
+/// The verdict on one server.
+#[derive(Clone, Debug)]
+pub struct Finding {
+    /// Whether it is up, down or unknown.
+    pub standing: Standing,
+    /// Its own level. `None` if it may be healthy, but was not asked.
+    pub level: Option<Level>,
+    /// Why it has no report that counts, as a clause in lower case.
+    pub note: Option<String>,
+    /// What to do about its state. Each warning has its own remedy.
+    pub remedy: Option<String>,
 }
 
-/// What the caller knows about the ensemble.
+/// Judges what a caller has seen.
+pub fn judge(scope: Scope<'_>, seen: &[Seen]) -> Verdict {
+    let ensemble = Ensemble::of(scope, seen);
+    ensemble.outage().unwrap_or_else(|| match ensemble.problems() {
+        problems if problems.is_empty() && ensemble.missing_voters().is_none() => ensemble.healthy(),
+        problems => ensemble.degraded(problems),
+    })
+}
+
+/// The servers with their standings.
 struct Ensemble<'a> {
-    servers: &'a [Server],
-    membership: Option<&'a Membership>,
-    /// Whether the caller has no interest in other members.
-    is_alone: bool,
+    scope: Scope<'a>,
+    servers: Vec<Server<'a>>,
 }
 
-impl Ensemble<'_> {
-    fn judge(&self) -> Verdict {
-        self.outage().unwrap_or_else(|| match self.problems() {
-            problems if problems.is_empty() => self.healthy(),
-            problems => self.verdict(Level::Degraded, "Degraded", problems, &self.tolerance()),
-        })
+impl<'a> Ensemble<'a> {
+    fn of(scope: Scope<'a>, seen: &'a [Seen]) -> Self {
+        let witnesses = Witnesses { scope, seen };
+        let server = |seen: &'a Seen| {
+            let standing = witnesses.standing(seen);
+            let is_voter = scope.members().zip(seen.id).is_some_and(|(all, id)| all.is_participant(id));
+            Server { seen, standing, note: witnesses.note(seen, standing), is_voter }
+        };
+        Self { scope, servers: seen.iter().map(server).collect() }
+    }
+
+    const fn members(&self) -> Option<&'a Membership> {
+        self.scope.members()
+    }
+
+    const fn is_alone(&self) -> bool {
+        matches!(self.scope, Scope::Alone)
     }
 
     /// A certain verdict without advice.
     fn stating(&self, level: Level, title: &'static str, reasons: Vec<String>, detail: &str) -> Verdict {
-        let remedies = self.servers.iter().map(|server| self.remedy(server).map(str::to_owned)).collect();
-        let detail = detail.to_owned();
-        Verdict { level, is_certain: true, title, reasons, detail, advice: Vec::new(), remedies, voters: self.voters() }
+        let finding = |server: &Server<'_>| Finding {
+            standing: server.standing,
+            level: server.level(),
+            note: server.note.clone(),
+            remedy: self.remedy(server),
+        };
+        let headline = sentence(&match &reasons[..] {
+            [first, second] => format!("{first}, and {second}"),
+            [first, rest @ ..] if !rest.is_empty() => format!("{first}, with {} more problems", rest.len()),
+            only => only.concat(),
+        });
+        let (detail, servers, voters) = (detail.to_owned(), self.servers.iter().map(finding).collect(), self.voters());
+        Verdict { level, is_certain: true, title, reasons, headline, detail, advice: Vec::new(), servers, voters }
     }
 
     /// The servers that report that they accept writes.
-    fn working(&self) -> impl Iterator<Item = &Server> {
-        self.servers.iter().filter(|server| server.health().is_some_and(|health| health.state.accepts_writes()))
+    fn working(&self) -> impl Iterator<Item = &Server<'a>> {
+        self.servers.iter().filter(|server| server.health().is_some_and(|health| serves_writes(self.scope, health)))
     }
 
-    fn leader(&self) -> Option<&Server> {
+    fn leader(&self) -> Option<&Server<'a>> {
         self.working().find(|server| server.role() == Some(ServingState::Leading))
     }
 
     fn voters(&self) -> Option<u64> {
         // Prefer the leader's number of voters, because a server outside the quorum may have an old configuration.
-        self.leader().into_iter().chain(self.working()).chain(self.servers).find_map(|server| server.health()?.voters)
+        let of_working = self.leader().into_iter().chain(self.working()).find_map(|server| server.health()?.voters);
+        let listed = self.members().map(|all| all.participants().count() as u64);
+        of_working.or(listed).or_else(|| self.servers.iter().find_map(|server| server.health()?.voters))
     }
 
-    /// The number of voters that are in sync with the leader, if the leader has reported it.
-    fn synced_voters(&self) -> Option<u64> {
-        self.leader()?.health()?.synced_voters
-    }
-
-    /// Whether the leader has reported that all voters are in sync with it.
-    fn has_all_voters(&self) -> bool {
-        self.synced_voters().zip(self.voters()).is_some_and(|(synced, voters)| synced >= voters)
+    /// How many voters the leader has reported to be in sync with it, and how many there are.
+    fn synced_voters(&self) -> Option<(u64, u64)> {
+        self.leader()?.health()?.synced_voters.zip(self.voters())
     }
 
     fn is_standalone(&self) -> bool {
-        self.membership.is_none() && self.working().all(|server| server.role() == Some(ServingState::Standalone))
+        self.members().is_none() && self.working().all(|server| server.role() == Some(ServingState::Standalone))
     }
 
-    fn verdict(&self, level: Level, title: &'static str, problems: Vec<Problem>, detail: &str) -> Verdict {
+    fn with_problems(&self, level: Level, title: &'static str, problems: Vec<Problem>, detail: &str) -> Verdict {
         let advice = match &problems[..] {
             [only] => vec![only.remedy.clone()],
             all => all.iter().map(Problem::advice).collect(),
@@ -127,43 +156,37 @@ impl Ensemble<'_> {
         Verdict { advice, ..self.stating(level, title, reasons, detail) }
     }
 
+    /// The leader's count is the first reason. The headline prefers the problems, which name the missing voters.
+    fn degraded(&self, mut problems: Vec<Problem>) -> Verdict {
+        let mut count = self.missing_voters();
+        problems.extend(count.take_if(|_| problems.is_empty()));
+        let mut verdict = self.with_problems(Level::Degraded, "Degraded", problems, &self.tolerance());
+        if let Some(count) = count {
+            verdict.reasons.insert(0, count.reason);
+        }
+        verdict
+    }
+
     fn healthy(&self) -> Verdict {
         match self.doubt() {
-            Some(doubt) => self.uncertain(self.stating(Level::Healthy, "Serving", vec![doubt], &self.tolerance())),
+            Some(doubt) => {
+                Verdict { is_certain: false, ..self.stating(Level::Healthy, "Serving", vec![doubt], &self.tolerance()) }
+            }
             None => self.stating(Level::Healthy, "Healthy", vec![self.all_serving()], &self.tolerance()),
         }
     }
 
-    fn uncertain(&self, verdict: Verdict) -> Verdict {
-        let advice = match self.membership {
-            Some(_) => "Open the leader's console, or set admin.console.members to tell this server where to ask.",
-            None => {
-                "The NOTE says why a server could not be asked. If a member is missing or has a wrong address, name all members \
-                 with --server. To judge only the servers that you name, add --alone."
-            }
-        };
-        Verdict { is_certain: false, advice: vec![advice.to_owned()], ..verdict }
-    }
-
     /// Why a member may be down or have a warning, although all that were asked are healthy.
     fn doubt(&self) -> Option<String> {
-        // The console shows what it has inferred about a member, and from whom.
-        let is_vouched = |server: &Server| self.membership.is_some() && server.is_voter && self.has_all_voters();
-        let unknown = || self.servers.iter().filter(|server| server.finding == Finding::Unknown && !is_vouched(server));
-        if unknown().next().is_some() {
-            return Some(match self.membership {
-                Some(_) => format!("the ensemble has a leader, but the role of {} is unknown", names(unknown(), "and")),
-                None => format!(
-                    "clients can write, but {} could not be asked",
-                    listed(unknown().map(|it| &*it.name), "and")
-                ),
-            });
+        let unasked = Vec::from_iter(self.servers.iter().filter(|server| server.is_unasked()).map(Server::name));
+        if !unasked.is_empty() {
+            return Some(format!("clients can write, but {} could not be asked", listed(unasked, Conjunction::And)));
         }
-        let votes = |server: &&Server| matches!(server.role(), Some(ServingState::Leading | ServingState::Following));
-        let asked =
-            self.working().filter(votes).filter_map(|server| server.health()?.id).collect::<BTreeSet<_>>().len();
+        let votes =
+            |server: &&Server<'_>| matches!(server.role(), Some(ServingState::Leading | ServingState::Following));
+        let asked = self.working().filter(votes).filter_map(Server::id).collect::<BTreeSet<_>>().len();
         match self.voters() {
-            _ if self.membership.is_some() || self.is_standalone() || self.is_alone => None,
+            _ if self.is_standalone() || self.is_alone() => None,
             Some(voters) if asked as u64 >= voters => None,
             Some(voters) => {
                 Some(format!("the ensemble has a quorum, but only {asked} of its {voters} voters were asked"))
@@ -173,13 +196,10 @@ impl Ensemble<'_> {
     }
 
     fn all_serving(&self) -> String {
-        match (self.membership.map(|_| self.servers.len()), self.voters()) {
-            (None, _) if self.is_standalone() => "ready".to_owned(),
-            (None, Some(voters)) if !self.is_alone => format!("{voters} of {voters} voters are in the quorum"),
-            (None, _) => "the named servers are in service; others were not asked".to_owned(),
-            (Some(1), _) => "the only server is in service".to_owned(),
-            (Some(2), _) => "both servers are in service".to_owned(),
-            (Some(count), _) => format!("all {count} servers are in service"),
+        match self.voters() {
+            _ if self.is_standalone() => "ready".to_owned(),
+            Some(voters) if !self.is_alone() => format!("{voters} of {voters} voters are in the quorum"),
+            _ => "the named servers are in service; others were not asked".to_owned(),
         }
     }
 
@@ -190,12 +210,12 @@ impl Ensemble<'_> {
             return "It has no replicas, so clients depend on this one machine.".to_owned();
         }
         let voters = || self.servers.iter().filter(|server| server.is_voter);
-        let Some(membership) = self.membership.filter(|_| voters().all(|server| server.finding != Finding::Unknown))
+        let Some(membership) = self.members().filter(|_| voters().all(|server| server.standing != Standing::Unknown))
         else {
             return "Clients can read and write.".to_owned();
         };
-        let in_service = voters().filter(|server| server.level().is_some_and(|level| level != Level::Unavailable));
-        let serving: Vec<_> = in_service.filter_map(|server| server.id).collect();
+        let in_service = voters().filter(|server| server.level() != Some(Level::Unavailable));
+        let serving: BTreeSet<_> = in_service.filter_map(Server::id).collect();
         let survives = |lost| membership.contains_quorum(serving.iter().copied().filter(|id| id != lost));
         if !membership.contains_quorum(serving.iter().copied()) {
             return "Too few servers are known to be in service. Writes may be waiting.".to_owned();
@@ -203,15 +223,15 @@ impl Ensemble<'_> {
         if !serving.iter().all(survives) {
             return "Clients can read and write, but one more failure can stop the ensemble.".to_owned();
         }
-        let spare =
-            if membership.quorums == Quorums::Majority { serving.len() - (voters().count() / 2 + 1) } else { 1 };
+        let needed = membership.participants().count() / 2 + 1;
+        let spare = if membership.quorums == Quorums::Majority { serving.len() - needed } else { 1 };
         let servers = if spare == 1 { "any one server".to_owned() } else { format!("any {spare} servers") };
         format!("Clients can read and write. The ensemble survives the failure of {servers}.")
     }
 }
 
 /// Turns a clause into a sentence.
-fn sentence(clause: &str) -> String {
+pub fn sentence(clause: &str) -> String {
     let mut letters = clause.chars();
     letters.next().map(|first| first.to_ascii_uppercase()).into_iter().chain(letters).chain(['.']).collect()
 }

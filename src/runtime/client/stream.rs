@@ -9,7 +9,7 @@ use zoo_core::quorum::HostPort;
 
 use crate::os::net::resolver;
 use crate::tls::session::ReadStatus;
-use crate::tls::{Connector, Session};
+use crate::tls::{CLOSED_IN_HANDSHAKE, Connector, Session};
 
 /// Buffer size for reading TLS records.
 const READ_LEN: usize = 32 << 10;
@@ -57,10 +57,7 @@ impl Stream {
             }
             let len = self.socket.as_ref().read(&mut received)?;
             if len == 0 {
-                return Err(io::Error::new(
-                    ErrorKind::UnexpectedEof,
-                    "the server closed the connection in the TLS handshake: it may expect no TLS on this port, or have too many connections",
-                ));
+                return Err(io::Error::new(ErrorKind::UnexpectedEof, CLOSED_IN_HANDSHAKE));
             }
             if let Err(problem) = session.decrypt(&received[..len], &mut self.plaintext) {
                 self.send_alert(&mut session);

@@ -6,7 +6,15 @@ use zoo_core::replica::message::{EnsembleReport, HistoryReport, ServingState};
 use zoo_core::wire::trust::Trust;
 
 use crate::admin::diagnosis::Wait::{Decision, Election};
-use crate::admin::diagnosis::{Diagnosis, Explanation, START_OR_INITIALIZE};
+use crate::admin::diagnosis::{Cause, Diagnosis, Explanation};
+use crate::admin::verdict::{Conjunction, names};
+
+const START_OR_INITIALIZE: &str = "Start the voters that are down, because one of them may have the only copy of a \
+    write. If they run, this member is cut off from them, so check the network. If they are lost for good, create the file \
+    `initialize` in this member's dataDir and restart it. That can lose acknowledged writes.";
+
+const OPEN_QUORUM_PORT: &str = "If this lasts, check the network to the quorum port of the elected server, and the \
+    members' settings for TLS and SASL. That server's log says whether it rejects a member.";
 
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
     and start it. That sets its files aside, and deletes nothing. To keep this member's data instead, see \"Resolve a diverged member\" in the guide.";
@@ -58,60 +66,62 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
     let declined = history.declined.map(|id| servers(&[id]));
     // An earlier refusal says nothing about the leader that the member is joining now.
     let elected = leader.filter(|_| leader != history.declined).map(|id| servers(&[id]));
-    let (cause, wait, remedy) = match (history.trust, elected, &declined) {
+    let (cause, text) = match (history.trust, elected, &declined) {
         (Trust::Diverged, ..) => {
-            (format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))), Decision, DISCARD_OR_KEEP)
+            (Cause::Diverged, format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))))
         }
         _ if history.has_damaged_files => (
+            Cause::DamagedFiles,
             "has set damaged files aside or has lost its log, and needs a leader that has those writes".to_owned(),
-            Decision,
-            START_OR_REPAIR,
         ),
         _ if history.awaits_data => (
+            Cause::AwaitsData,
             "has no data, but its archive may have or its zoo-1 is lost, so it needs a leader with data".to_owned(),
-            Decision,
-            START_OR_RESTORE,
         ),
         _ if history.has_wrong_tree => {
-            ("has a tree that differs from the leader's, and needs a snapshot".to_owned(), Decision, AWAIT_SNAPSHOT)
+            (Cause::WrongTree, "has a tree that differs from the leader's, and needs a snapshot".to_owned())
         }
-        (Trust::Complete, Some(name), _) => {
-            (format!("has elected {name}, and is synchronizing"), Election, AWAIT_LEADER)
+        (_, Some(name), _) if history.lacks_link => {
+            (Cause::NoLink, format!("has elected {name}, but has no connection through that server's quorum port"))
         }
+        (Trust::Complete, Some(name), _) => (Cause::Synchronizing, format!("has elected {name}, and is synchronizing")),
         (Trust::Empty, Some(name), _) => {
-            (format!("has no data yet, and is synchronizing with {name}"), Election, AWAIT_LEADER)
+            (Cause::Synchronizing, format!("has no data yet, and is synchronizing with {name}"))
         }
         (Trust::Recovering, Some(name), _) => {
-            (format!("may lack writes, and is synchronizing with {name}"), Election, AWAIT_LEADER)
+            (Cause::Synchronizing, format!("may lack writes, and is synchronizing with {name}"))
         }
-        _ if history.is_newly_restored => (
-            "was restored from a snapshot, and has met no leader with the same data".to_owned(),
-            Decision,
-            RESTORE_OR_UNDO,
-        ),
-        (_, None, Some(name)) => (format!("has declined a candidate: {}", lacks(name)), Decision, CHOOSE_A_SIDE),
-        (Trust::Empty, None, None) => {
-            ("has no data, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
+        _ if history.is_newly_restored => {
+            (Cause::Restored, "was restored from a snapshot, and has met no leader with the same data".to_owned())
         }
+        (_, None, Some(name)) => (Cause::Declined, format!("has declined a candidate: {}", lacks(name))),
+        (Trust::Empty, None, None) => (Cause::VoteIgnored, "has no data, so its vote does not count yet".to_owned()),
         (Trust::Recovering, None, None) => {
-            ("may have lost writes, so its vote does not count yet".to_owned(), Decision, START_OR_INITIALIZE)
+            (Cause::VoteIgnored, "may have lost writes, so its vote does not count yet".to_owned())
         }
-        (Trust::Complete, None, None) => ("has no leader".to_owned(), Election, START_VOTERS),
+        (Trust::Complete, None, None) => (Cause::NoLeader, "has no leader".to_owned()),
+    };
+    let (wait, remedy) = match cause {
+        Cause::NoLeader | Cause::Unknown => (Election, START_VOTERS),
+        Cause::NoLink => (Election, OPEN_QUORUM_PORT),
+        Cause::Synchronizing => (Election, AWAIT_LEADER),
+        Cause::VoteIgnored => (Decision, START_OR_INITIALIZE),
+        Cause::Diverged => (Decision, DISCARD_OR_KEEP),
+        Cause::Declined => (Decision, CHOOSE_A_SIDE),
+        Cause::DamagedFiles => (Decision, START_OR_REPAIR),
+        Cause::AwaitsData => (Decision, START_OR_RESTORE),
+        Cause::WrongTree => (Decision, AWAIT_SNAPSHOT),
+        Cause::Restored => (Decision, RESTORE_OR_UNDO),
     };
     let reason = match waits_for {
-        [] => format!("the member {cause}"),
-        voters => format!("the member {cause}; it waits for {}", servers(voters)),
+        [] => format!("the member {text}"),
+        voters => format!("the member {text}; it waits for {}", servers(voters)),
     };
-    Explanation { wait, reason, remedy: remedy.to_owned() }
+    Explanation { wait, cause, reason, remedy: remedy.to_owned() }
 }
 
-/// Names servers in a sentence: "server 2", or "servers 2, 3 and 5".
 fn servers(ids: &[ServerId]) -> String {
-    let ids: Vec<_> = ids.iter().map(|id| id.0.to_string()).collect();
-    match &ids[..] {
-        [rest @ .., last] if !rest.is_empty() => format!("servers {} and {last}", rest.join(", ")),
-        _ => format!("server {}", ids.concat()),
-    }
+    names(ids.iter().copied(), Conjunction::And)
 }
 
 #[cfg(test)]
@@ -131,6 +141,7 @@ mod tests {
         let wrong_tree = HistoryReport { has_wrong_tree: true, ..history(Complete, &[]) };
         let damaged = HistoryReport { has_damaged_files: true, ..history(Recovering, &[]) };
         for (history, leader, reason, remedy) in [
+            (HistoryReport { lacks_link: true, ..history(Empty, &[]) }, two, "quorum port", OPEN_QUORUM_PORT),
             (damaged, two, "has set damaged files aside", START_OR_REPAIR),
             (history(Complete, &[2, 3, 5]), None, "has no leader; it waits for servers 2, 3 and 5", START_VOTERS),
             (history(Empty, &[2, 3]), None, "no data, so its vote does not count yet; it waits", START_OR_INITIALIZE),
@@ -150,7 +161,11 @@ mod tests {
                 explanation.reason.contains(reason) && explanation.remedy == remedy,
                 "{history:?}: {explanation:?}"
             );
-            assert_eq!(explanation.wait == Election, [START_VOTERS, AWAIT_LEADER].contains(&remedy), "{history:?}");
+            assert_eq!(
+                explanation.wait == Election,
+                [START_VOTERS, AWAIT_LEADER, OPEN_QUORUM_PORT].contains(&remedy),
+                "{history:?}"
+            );
         }
         assert_eq!(of_waiting(&history(Diverged, &[2]), None).waits_for, []);
     }

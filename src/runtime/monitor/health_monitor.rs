@@ -159,7 +159,7 @@ impl HealthMonitor {
         _ = self.nearly_full.try_lock().map(|mut published| *published = znodes);
     }
 
-    /// The health at `now`. The caller fills in the zxid and the connection count. `lease` is the time until which an
+    /// The health at `now`. The caller fills in the zxid and what it knows about connections. `lease` is the time until which an
     /// ensemble member may serve clients (see `shard::lease`).
     pub(crate) fn health(&self, lease: Instant, now: Instant) -> Health {
         let published = self.replica.lock().unwrap_or_else(PoisonError::into_inner).clone();
@@ -222,7 +222,7 @@ impl HealthMonitor {
             | Warning::CertificateExpiring
             | Warning::RevocationListExpiring
             | Warning::TicketExpiring => self.credentials.has(*warning),
-            Warning::Unknown => false,
+            Warning::ConnectionsFull | Warning::Unknown => false,
         };
         Warning::ALL.into_iter().filter(applies).collect()
     }

@@ -248,13 +248,11 @@ fn is_same(one: SocketAddr, other: SocketAddr) -> bool {
     one.port() == other.port() && (one.ip() == other.ip() || one.ip().is_unspecified() && other.ip().is_unspecified())
 }
 
-/// Limits on the number of concurrent connections. In `per_address` and `total`, 0 means no limit.
+/// Limits on the number of concurrent connections. In `per_address`, 0 means no limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// The limit on connections from one address (`maxClientCnxns`).
     pub(super) per_address: u32,
-    /// The limit on connections from all addresses together (`maxCnxns`).
-    pub(super) total: u32,
     /// The maximum number of files that the process may have open (`ulimit -n`). Each connection counts as a file.
     pub(super) files: u64,
 }
@@ -304,15 +302,16 @@ async fn run(
             return;
         }
         let address = accepted.peer.ip();
-        if limits.total > 0 && shared.connections() >= u64::from(limits.total) {
+        if shared.has_connections_max() {
             tracing::warn!(
                 target: "client",
-                %address, max = limits.total, "too many connections (maxCnxns), closing connection"
+                %address, max = shared.connections_max, "too many connections (maxCnxns), closing connection"
             );
             shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;
         }
         if accepted.files_open_min() > limits.files_with_clients() {
+            shared.files_full_at.store(shared.connections(), Ordering::Relaxed);
             let now = clock::now();
             if files_warned_at.is_none_or(|at| now.since(at) >= FILES_WARNING_PAUSE) {
                 files_warned_at = Some(now);
@@ -335,6 +334,7 @@ async fn run(
             shared.counters.add(Counter::ConnectionsRejected, 1);
             continue;
         }
+        shared.files_full_at.store(u64::MAX, Ordering::Relaxed);
         let shard = shared.least_loaded();
         shared.add_connection(shard);
         let guard = CountGuard {
@@ -375,7 +375,7 @@ mod tests {
         fn open(address: &str, files: u64) -> Self {
             let shared = SharedState { by_shard: vec![AtomicU64::new(0)], ..SharedState::default() };
             let (to_shard, shard) = inbox::channel(16);
-            let limits = Limits { per_address: 0, total: 0, files };
+            let limits = Limits { per_address: 0, files };
             let kinds = PortKinds { plain: PortKind::Plain, has_tls: true };
             let mut port_manager = PortManager::new(limits, 16, kinds, Arc::new(shared), vec![to_shard]);
             let listener = Listener::bind(address.parse().expect("an address"), 16).expect("a free port");
@@ -452,7 +452,7 @@ mod tests {
                 assert_eq!(metrics.counter(Counter::ConnectionsRejected), Some(u64::from(!is_accepted)));
             }
         });
-        let left = |files| files - Limits { per_address: 0, total: 0, files }.files_with_clients();
+        let left = |files| files - Limits { per_address: 0, files }.files_with_clients();
         assert_eq!([100, 1024, 1 << 20].map(left), [25, 128, 128]);
     }
 

@@ -406,7 +406,6 @@ fn spawn_executors(
     let shard_options = Arc::new(options.shard);
     let limits = Limits {
         per_address: options.connections_per_address_max,
-        total: options.connections_max,
         files: limits::open_files().map_or(u64::MAX, |limit| limit.soft),
     };
     let mut ports = Some((ports, port_manager_inbox));
@@ -487,6 +486,7 @@ impl Server {
         let health_monitor =
             HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
         let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
+        let shared = SharedState { connections_max: options.connections_max.into(), ..shared };
         for limit in &options.shard.core.limits {
             shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
         }

@@ -113,7 +113,11 @@ impl Connector {
     }
 
     /// The name that the server's certificate must have.
-    pub(super) fn name(&self, host: &str) -> Result<ServerName<'static>, String> {
+    ///
+    /// # Errors
+    /// If no certificate can have that name.
+    #[doc(hidden)]
+    pub fn name(&self, host: &str) -> Result<ServerName<'static>, String> {
         match ServerName::try_from(host.to_owned()) {
             Ok(name) => Ok(name),
             // The host name is invalid, but this connector does not check host names. Use a placeholder IP address,
@@ -180,8 +184,11 @@ fn check_name(certificate: &CertificateDer<'_>, name: &ServerName<'_>) -> Result
         .into())
 }
 
+/// Describes the end of a connection in a client's handshake.
+pub const CLOSED_IN_HANDSHAKE: &str = "the server closed the connection in the TLS handshake: it may expect no TLS on this port, or have too many connections";
+
 /// Describes a client's TLS error for the user.
-pub(super) fn explain(error: &Error) -> String {
+pub fn explain(error: &Error) -> String {
     match error {
         Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }) => {
             format!("the server's certificate is for {}, not for {}", presented.join(", "), expected.to_str())

@@ -33,7 +33,7 @@ pub mod session;
 pub mod trust;
 
 pub use acceptor::{Acceptor, ClientAuth, Protocol};
-pub use connector::{Connector, HostNames};
+pub use connector::{CLOSED_IN_HANDSHAKE, Connector, HostNames, explain};
 pub use error::TlsError;
 pub use keys::{Identity, Keys};
 pub use names::Names;

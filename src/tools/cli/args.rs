@@ -134,10 +134,6 @@ Exit codes:
 #[derive(Args, Clone, Debug)]
 #[command(after_help = STATUS_AFTER_HELP)]
 pub(super) struct StatusArgs {
-    /// The earlier spelling of --server.
-    #[arg(hide = true, value_name = "HOST[:PORT],...", conflicts_with_all = ["server", "config"])]
-    pub(super) list: Option<String>,
-
     /// Query the server on this machine that this zoo.cfg configures. With --alone, only its client port is asked.
     #[arg(long, value_name = "ZOO_CFG", conflicts_with = "server")]
     pub(super) config: Option<PathBuf>,

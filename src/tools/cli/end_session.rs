@@ -12,7 +12,7 @@ use zoo_core::replica::message::ServingState;
 
 use super::failure::Failure;
 use super::survey::SurveyArgs;
-use super::survey::admin::{Member, Members, NAME_MEMBERS, failure, lacks_command, success};
+use super::survey::admin::{Kind, Member, Members, NAME_MEMBERS, Rejection, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::logging::print_text;
 use crate::common::units::counted;
@@ -59,15 +59,14 @@ pub(super) fn run(args: &EndSessionArgs) -> Result<ExitCode, Failure> {
         if is_unknown && !is_creator(member, session) {
             continue;
         }
-        let mut responses = members.call(slice::from_ref(member), "end_session", Some(&body), RESPONSE_TIME_MAX);
+        let mut responses = members.run_for(slice::from_ref(member), "end_session", Some(&body), RESPONSE_TIME_MAX);
         let response = responses.pop().expect("one member was asked");
-        let reason = response.as_ref().ok().and_then(|own| serde_json::from_value(own["reason"].clone()).ok());
-        let is_lacking = response.as_ref().is_ok_and(lacks_command);
-        match response.and_then(success) {
+        let reason = response.as_ref().err().and_then(|own| serde_json::from_value(own.body["reason"].clone()).ok());
+        match response {
             Ok(response) => return Ok(report(args, &response)),
             Err(_) if reason == Some(NotEnded::Unknown) => is_unknown = true,
-            Err(problem) if is_lacking => lacking = Some((member.address.clone(), problem)),
-            Err(problem) => {
+            Err(Rejection { kind: Kind::NoSuchCommand, text, .. }) => lacking = Some((member.address.clone(), text)),
+            Err(Rejection { text: problem, .. }) => {
                 let advice = if reason.is_some() { "check the members with `zoo-server status`" } else { LOG_IN };
                 return Err(failed(EXIT_FAILED, &problem, Some(&member.address), advice));
             }

@@ -94,7 +94,7 @@ fn accepting(members: &mut Members, args: &LimitArgs, body: &Value) -> Result<Ve
                 is_known |= is_limited || response["known"] == true && !args.remove;
                 changing.extend((is_limited || !args.remove).then(|| member.clone()));
             }
-            Err(problem) => members.missing.push((member.address.clone(), problem)),
+            Err(problem) => members.missing.push((member.address.clone(), problem.text)),
         }
     }
     let (code, problem, place, advice) = match members.missing.first() {

@@ -77,7 +77,7 @@ pub(super) fn run(args: &LogLevelArgs) -> Result<ExitCode, Failure> {
     for (member, response) in members.reached.iter().zip(responses) {
         match response {
             Ok(_) => changing.push(member.clone()),
-            Err(problem) => members.missing.push((member.address.clone(), problem)),
+            Err(problem) => members.missing.push((member.address.clone(), problem.text)),
         }
     }
     if let Some((address, reason)) = members.missing.first().filter(|_| changing.is_empty()) {

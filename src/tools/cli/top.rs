@@ -18,7 +18,7 @@ use zoo_runtime::os::process::terminal::SingleKeys;
 use super::EXIT_FAILED;
 use super::failure::Failure;
 use super::survey::SurveyArgs;
-use super::survey::admin::{Members, NAME_MEMBERS, missing_json, success};
+use super::survey::admin::{Members, NAME_MEMBERS, missing_json};
 use crate::common::columns::{aligned, grouped, printable, size};
 use crate::common::election;
 use crate::common::logging::{print_screen, print_text};
@@ -153,10 +153,10 @@ fn collect(args: &TopArgs, wait_max: Duration) -> Result<Collected, Failure> {
     )?;
     let (mut all, mut missing) = (Top::default(), members.missing.clone());
     let command = format!("top?seconds={}", args.last.as_secs());
-    let responses = members.call(&members.reached, &command, None, args.survey.timeout * PATIENCE);
+    let responses = members.run_for(&members.reached, &command, None, args.survey.timeout * PATIENCE);
     for (member, response) in members.reached.iter().zip(responses) {
         match response
-            .and_then(success)
+            .map_err(|rejection| rejection.text)
             .and_then(|object| serde_json::from_value(object).map_err(|error| error.to_string()))
         {
             Ok(top) => all.merge(top),

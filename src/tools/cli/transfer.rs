@@ -10,12 +10,11 @@ use zoo_core::ids::ServerId;
 use zoo_core::replica::TransferRefused;
 use zoo_core::replica::message::ServingState;
 use zoo_core::wire::trust::Trust;
-use zoo_runtime::admin::command::NOT_SERVING;
 use zoo_runtime::client::HostPort;
 
 use super::failure::Failure;
 use super::survey::SurveyArgs;
-use super::survey::admin::{Member, Members, NAME_MEMBERS, failure};
+use super::survey::admin::{Kind, Member, Members, NAME_MEMBERS, Rejection, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::election;
 use crate::common::logging::print_text;
@@ -90,7 +89,7 @@ fn attempt(args: &TransferArgs) -> Result<ExitCode, Setback> {
     let responses = members.run(asked, "transfer", Some(&json!({ "lead": args.to_member.is_some() })));
     members.check_rights(asked, &responses)?;
     if let Some(Err(problem)) = responses.first() {
-        let failure = failed(problem, address, "check the members with `zoo-server status`");
+        let failure = failed(&problem.text, address, "check the members with `zoo-server status`");
         return Err(Setback { failure, is_passing: is_passing(problem, &members, member) });
     }
     let role = if args.to_member.is_some() { ServingState::Leading } else { ServingState::Following };
@@ -124,14 +123,15 @@ fn report(args: &TransferArgs, asked: &Member, leader: Option<ServerId>, text: &
 }
 
 /// Whether an election explains the member's refusal.
-fn is_passing(refusal: &str, members: &Members, member: &Member) -> bool {
+fn is_passing(refusal: &Rejection, members: &Members, member: &Member) -> bool {
     use TransferRefused::{InProgress, NoLeader, NoSuccessor, NotLeader, Unfit};
-    let is_any = |all: &[TransferRefused]| all.iter().any(|known| known.to_string() == refusal);
     // A member may serve for a moment before it may lead.
     let is_recovering = member.health.diagnosis.as_ref().is_some_and(|it| it.trust != Trust::Complete);
-    refusal == NOT_SERVING
-        || is_any(&[NoLeader, NotLeader, InProgress])
-        || is_any(&[NoSuccessor, Unfit]) && (is_recovering || members.is_any_electing())
+    match serde_json::from_value(refusal.body["reason"].clone()) {
+        Ok(NoLeader | NotLeader | InProgress) => true,
+        Ok(NoSuccessor | Unfit) => is_recovering || members.is_any_electing(),
+        _ => refusal.kind == Kind::NotServing,
+    }
 }
 
 /// The member with this id, or else the leader. Without a leader, any server will do, because its refusal says why.

@@ -73,6 +73,7 @@ pub(super) fn read(
         exports_process: settings.flag(PROCESS_METRICS),
         credentials: server.credentials.clone(),
         voters: server.ensemble.as_ref().map(|it| it.replica.configurations.committed().participants().count() as u64),
+        id: server.ensemble.as_ref().map(|_| server.server_id),
         command_path: command_path(settings)?,
         console: http::console::Options {
             policy: console::read(settings)?,

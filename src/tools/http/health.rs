@@ -50,7 +50,8 @@ fn respond(
     if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method()) {
         return method_not_allowed("GET, HEAD, OPTIONS");
     }
-    let starting = |_| Health { voters: context.options.voters, ..Health::new(State::Starting) };
+    let starting =
+        |_| Health { id: context.options.id, voters: context.options.voters, ..Health::new(State::Starting) };
     let health = health_for(context, peer, request.headers()).unwrap_or_else(starting);
     let status = if passes(health.state) { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     json_text(status, &format!("{}\n", body(&health))).with_header(CACHE_CONTROL, "no-store")

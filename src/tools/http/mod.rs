@@ -20,10 +20,12 @@
 //! | `metrics`, `exporter` | `/metrics`: the handler, and the data for a scrape |
 //! | `exchange` | requests and responses |
 //! | [`console`], `console_state/` | the web console, and what it remembers between requests |
+//! | `ask/` | the client: asks another server for its health, for the console and the command line |
 //! | `budget` | limits the memory of unsent responses |
 
 mod accept;
 mod access;
+pub(crate) mod ask;
 mod budget;
 mod command_state;
 mod commands;

@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use zoo_core::ids::ServerId;
 use zoo_core::pipeline::auth;
 use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
@@ -31,6 +32,8 @@ pub struct Options {
     pub credentials: Arc<Credentials>,
     /// The number of voters at the start, unless the server is standalone. It tells `status` that others may serve meanwhile.
     pub voters: Option<u64>,
+    /// The member's id. With a wrong one, the start waits for an address of another machine.
+    pub id: Option<ServerId>,
     /// The path of the admin commands, with a leading slash and no trailing one (`admin.commandURL`).
     pub command_path: String,
     /// Options of the web console.

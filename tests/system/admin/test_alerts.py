@@ -126,6 +126,12 @@ def test_each_rule_fires():
     check_alerts(*(case(alert, firing, {alert, *others}) for alert, (firing, _, others) in CASES.items()))
 
 
+def test_a_server_that_is_full_of_connections_raises_one_alert():
+    alert = "ZooConnectionsRejected"
+    for scrape in (alone(warning="connections_full"), lambda minute: alone(warning="connections_full", connection_rejected=minute)):
+        check_alerts(case(alert, scrape, {alert}))
+
+
 def test_each_rule_stays_silent():
     check_alerts(*(case(alert, silent, ()) for alert, (_, silent, _) in CASES.items()))
 

@@ -695,7 +695,7 @@ def test_ensemble(browser, new_ensemble):
         shoot(browser, "healthy", ("light", "dark"))
 
         ensemble.kill(other)
-        browser.wait_text("h1", f"Degraded. Server {other} is down")
+        browser.wait_text("h1", f"Degraded. Server {other} is unreachable")
         browser.wait_text(".verdict", "one more failure can stop the ensemble")
         shoot(browser, "member-down", ("light", "dark"))
 
@@ -725,7 +725,8 @@ def test_shared_host(new_ensemble):
     wait_for("the key tells where to ask", lambda: roles(ensemble[2]) == expected)
     wait_for("a follower knows only its leader", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
     ensemble.kill(other)
-    wait_for("a closed election port is proof", lambda: roles(ensemble[1]) == {**expected, other: "down"})
+    wait_for("the leader has lost it", lambda: roles(ensemble[leader])[other] in ("down", "disconnected"))
+    assert roles(ensemble[1]) == {**expected, other: "unknown"}
 
 
 @pytest.mark.apache

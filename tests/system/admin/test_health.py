@@ -155,7 +155,7 @@ def test_ensemble_loses_its_quorum(patient_ensemble):
     ensemble.kill(leader.identity)
     expect(followers[1], "electing", role=None)
     for addresses in (admin, clients):
-        assert wait_status("unavailable", *addresses)["reason"].startswith("no quorum; 2 of 4 servers responded")
+        assert wait_status("unavailable", *addresses)["reason"] == "only 1 of 3 voting servers is reachable, and 2 are needed"
 
 
 def can_stop(identity, *addresses, options=()):
@@ -245,6 +245,9 @@ def test_synchronization(patient_ensemble, cleanup):
     ensemble.spawn([3])
     expect(ensemble[3], "synchronizing", role=None, leader=leader)
     expect(ensemble[leader], "serving", synced_voters=2)
+    output = status(*map(admin_address, ensemble.members.values()))
+    assert output["verdict"] == "degraded" and "gets no answer from the leader's quorum port" in output["reason"], output
+    assert output["servers"][2]["wait_cause"] == "no_link" and f"quorum port of server {leader}" in output["servers"][2]["remedy"], output
 
 
 @pytest.mark.apache

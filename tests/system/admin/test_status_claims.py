@@ -203,3 +203,19 @@ def test_an_expired_certificate_is_named_without_a_flood(new_ensemble, tmp_path)
 def test_a_new_backup_has_no_line_about_what_is_unknown(start_server, tmp_path):
     server = start_server({"zoo.backup.store": tmp_path, "zoo.backup.interval": "1h"})
     assert "unknown" not in table(server.address)
+
+
+def test_a_server_that_is_full_of_connections_is_degraded(start_admin):
+    server = start_admin({"maxCnxns": 2, "fsync.warningthresholdms": 600_000})
+
+    def connect():
+        try:
+            return Client(server)
+        except (Gone, OSError):  # The connection of an earlier question may still count.
+            return None
+
+    with wait_for("a first client", connect), wait_for("a second client", connect):
+        answer = status(admin_address(server))
+        assert answer["verdict"] == "degraded" and answer["servers"][0]["warning_names"] == ["connections_full"], answer
+        assert "too many connections" in status(server.address)["servers"][0]["reason"]
+    wait_for("the warning ends", lambda: status(admin_address(server))["verdict"] == "healthy")

@@ -34,7 +34,7 @@ use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
 use crate::wire::trust::Trust;
-use crate::zab::{History, LearnerStatus};
+use crate::zab::{History, LearnerPhase, LearnerStatus};
 
 /// With this many batches in flight, new writes wait in the next batch, which grows larger. A standalone server has only
 /// one batch in flight. A leader needs more, because reaching a quorum takes longer than a disk sync.
@@ -478,6 +478,13 @@ impl Member {
             has_wrong_tree: self.carryover.has_wrong_tree(),
             has_damaged_files: self.disk.epochs().has_damaged_files(),
             awaits_data: self.options.awaits_data() && self.trust(common) == Trust::Empty,
+            lacks_link: match &self.role {
+                Role::Settling | Role::Looking(_) => false,
+                Role::Leading(leading) => !leading.has_learners(),
+                Role::Following(following) => {
+                    matches!(following.zab().phase(), LearnerPhase::Dialling | LearnerPhase::AwaitLeaderInfo)
+                }
+            },
         };
         let report = self.stats.report(self.serving_state(), voters, common.pipeline().digest_mismatches(), history);
         match &self.role {

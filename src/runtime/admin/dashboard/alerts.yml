@@ -385,7 +385,9 @@ groups:
             or raise the limit (LimitNOFILE in systemd).
 
       - alert: ZooConnectionsRejected
-        expr: (rate(connection_rejected[5m]) and on (job, instance) zoo_build_info) > 0
+        expr: >-
+          (rate(connection_rejected[5m]) and on (job, instance) zoo_build_info) > 0
+          or on (job, instance) max without (warning) (zoo:server:warning{warning="connections_full"}) == 1
         for: 10m
         labels:
           severity: warning

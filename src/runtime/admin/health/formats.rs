@@ -5,20 +5,11 @@
 use serde_json::{Value, json};
 use zoo_core::replica::message::ServingState;
 
-use super::{Health, LimitStatus, NAMED_MAX, State, Warning};
+use super::{Health, State};
 use crate::admin::backup::BackupStatus;
 use crate::admin::diagnosis::Diagnosis;
-use crate::admin::srvr::{NOT_SERVING, Srvr, field};
+use crate::admin::srvr::{NOT_SERVING, Srvr};
 use crate::admin::wire;
-
-/// The label of the line that `srvr` and `stat` add while the server has a fault.
-const SRVR_FAULT: &str = "Health: ";
-
-/// The label of the line that they add while clients are limited.
-const SRVR_LIMITS: &str = "Limits: ";
-
-/// The label of the line that they add while the server has warnings.
-const SRVR_WARNINGS: &str = "Warnings: ";
 
 impl Health {
     /// The health as a JSON object, which has the same keys in every state.
@@ -34,6 +25,7 @@ impl Health {
             "trust": null,
             "waits_for": [],
             "wait": null,
+            "wait_cause": null,
         });
         wire::merged(derived, &Self { diagnosis: self.shown_diagnosis(), ..self.clone() })
     }
@@ -59,29 +51,20 @@ impl Health {
 
     /// The last lines of `srvr`. Without a fault, a warning or a limit there are none, so the output is Apache's.
     pub(in crate::admin) fn to_srvr(&self) -> String {
-        let fault = self.state.is_fault().then(|| format!("{SRVR_FAULT}{}\n", self.state.name()));
-        let limits = (!self.limits.is_empty()).then(|| format!("{SRVR_LIMITS}{}\n", self.limits.len()));
-        let warnings = self.warning_names().map(|names| format!("{SRVR_WARNINGS}{names}\n"));
+        let fault = self.state.is_fault().then(|| format!("Health: {}\n", self.state.name()));
+        let limits = (!self.limits.is_empty()).then(|| format!("Limits: {}\n", self.limits.len()));
+        let warnings = self.warning_names().map(|names| format!("Warnings: {names}\n"));
         warnings.into_iter().chain(limits).chain(fault).collect()
     }
 
-    /// Parses a response to `srvr`. Returns `None` for any other text, such as the message that the command is not
-    /// whitelisted.
+    /// Parses the lines of `srvr` that Apache's server has, so the result shows no fault and no warning. Returns `None` for any
+    /// other text.
     pub fn from_srvr(text: &str) -> Option<Self> {
         if text.contains(NOT_SERVING) {
             return Some(Self::new(State::NotServing));
         }
         let Srvr { mode, zxid, connections, .. } = Srvr::parse(text)?;
-        let health = Self::from_mode(mode)?;
-        let limits = field(text, SRVR_LIMITS).and_then(|count| count.parse().ok()).unwrap_or(0);
-        Some(Self {
-            state: field(text, SRVR_FAULT).map_or(health.state, |name| name.to_owned().into()),
-            zxid,
-            connections,
-            warnings: Warning::parse_all(field(text, SRVR_WARNINGS).unwrap_or_default().split_terminator(',')),
-            limits: vec![LimitStatus::default(); NAMED_MAX.min(limits)],
-            ..health
-        })
+        Some(Self { zxid, connections, ..Self::from_mode(mode)? })
     }
 
     /// Derives a server's health from the `Mode` line of its `srvr` response.

@@ -93,7 +93,12 @@ fn mntr_of_a_healthy_server_has_only_numbers() {
 
 #[test]
 fn an_explanation_is_shown_only_while_the_member_waits() {
-    let explanation = Explanation { wait: Wait::Decision, reason: "it is odd".into(), remedy: "Mend it.".into() };
+    let explanation = Explanation {
+        wait: Wait::Decision,
+        cause: crate::admin::diagnosis::Cause::Restored,
+        reason: "it is odd".into(),
+        remedy: "Mend it.".into(),
+    };
     let diagnosis =
         Some(Diagnosis { trust: Trust::Empty, waits_for: vec![ServerId(2)], explanation: Some(explanation) });
     let waiting = Health { diagnosis, ..Health::new(State::Electing) };
@@ -110,12 +115,7 @@ fn an_explanation_is_shown_only_while_the_member_waits() {
 fn srvr_shows_a_fault_and_no_other_state() {
     for state in State::ALL {
         let line = Health { warnings: Vec::new(), ..complete(state) }.to_srvr();
-        assert_eq!(!line.is_empty(), state.is_fault());
-        let read = Health::from_srvr(&format!("Mode: leader\n{line}")).unwrap();
-        assert_eq!(
-            (read.state, read.role),
-            (if state.is_fault() { state } else { State::Serving }, Some(ServingState::Leading))
-        );
+        assert_eq!(line, if state.is_fault() { format!("Health: {}\n", state.name()) } else { String::new() });
     }
 }
 
@@ -191,7 +191,6 @@ fn names_are_in_the_json_only_until_they_are_removed() {
         ..complete(State::Serving)
     };
     assert_eq!(parsed(&health.to_json()).as_ref(), Some(&health));
-    let read = Health::from_srvr(&format!("Mode: leader\n{}", health.to_srvr())).unwrap();
-    assert_eq!((read.limits.len(), read.warnings), (1, Warning::ALL.into()));
+    assert_eq!(health.to_srvr(), format!("Warnings: {}\nLimits: 1\n", Warning::ALL.map(Warning::name).join(",")));
     assert!(!format!("{}{}", health.to_mntr(), health.clone().without_names().to_json()).contains("secret"));
 }

@@ -44,6 +44,8 @@ pub enum Warning {
     ListLong,
     /// A znode's data takes three quarters of what the server or the clients accept.
     ValueLarge,
+    /// The server closes new connections, because it has reached `maxCnxns` or its limit on open files.
+    ConnectionsFull,
     /// Peers would reject the server's certificate or its SASL login on a new connection.
     CredentialsRejected,
     /// The server keeps its old certificates, because the new files are worse.
@@ -61,7 +63,7 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings that a server can report about itself.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::DiskFull,
         Self::DiskLow,
         Self::DiskSlow,
@@ -74,6 +76,7 @@ impl Warning {
         Self::SequenceHigh,
         Self::ListLong,
         Self::ValueLarge,
+        Self::ConnectionsFull,
         Self::CredentialsRejected,
         Self::ReloadRefused,
         Self::CertificateExpiring,
@@ -87,7 +90,7 @@ impl Warning {
     }
 
     /// Parses the [names](Self::name) that another server has sent. The result has each warning at most once.
-    pub(super) fn parse_all<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Self> {
+    fn parse_all<'a>(names: impl Iterator<Item = &'a str>) -> Vec<Self> {
         let mut all = Vec::new();
         for name in names {
             let warning = Self::ALL.into_iter().find(|known| known.name() == name).unwrap_or(Self::Unknown);
@@ -173,6 +176,11 @@ impl Warning {
                  zoo.clientMaxBuffer to that value.",
             ),
             Self::ValueLarge => ("value_large", "a znode's data is getting too large for jute.maxbuffer", STORE_LESS),
+            Self::ConnectionsFull => (
+                "connections_full",
+                "it has too many connections, and rejects new clients",
+                "Raise maxCnxns or the limit on open files; the server's log says which. The console's view Sessions shows who is connected.",
+            ),
             Self::CredentialsRejected => (
                 "credentials_rejected",
                 "peers would reject this server's credentials on a new connection",

@@ -1,11 +1,16 @@
 //! Finds the problems of each server, and those of the ensemble as a whole.
 
+use std::collections::BTreeSet;
+
 use zoo_core::replica::message::ServingState;
 
-use super::server::{Finding, Port, Server, listed, names};
+use super::seen::Port;
+use super::server::Conjunction::And;
+use super::server::{Server, listed};
+use super::standing::Standing;
 use super::{Ensemble, sentence};
-use crate::admin::diagnosis::Wait;
-use crate::admin::health::{Health, Level, State, Warning};
+use crate::admin::diagnosis::{Cause, Wait};
+use crate::admin::health::{Level, State, Warning};
 
 pub(super) struct Problem {
     /// A clause in lower case.
@@ -26,22 +31,14 @@ impl Problem {
 }
 
 impl Ensemble<'_> {
-    /// All problems of an ensemble that accepts writes, most urgent first.
+    /// The problems of the servers of an ensemble that accepts writes, most urgent first.
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems: Vec<_> =
-            self.servers.iter().filter_map(|server| self.of_finding(server)).chain(self.conflict()).collect();
-        // With the membership, these problems already name every voter that is missing.
-        if let Some((synced, voters)) = self.synced_voters().zip(self.voters())
-            && synced < voters
-            && (self.membership.is_none() || problems.is_empty())
-        {
-            let reason = format!("only {synced} of {voters} voters are in the quorum");
-            problems.insert(0, Problem::new(reason, "Do not restart other members until all voters are back."));
-        }
+            self.servers.iter().filter_map(|server| self.out_of_service(server)).chain(self.conflict()).collect();
         let lagging = self.servers.iter().filter(|server| server.lags() && server.level() == Some(Level::Degraded));
         let lags: Vec<_> = lagging
             .map(|server| {
-                Problem::new(format!("{} lags behind the leader", server.name), Warning::FollowerLagging.remedy())
+                Problem::new(format!("{} lags behind the leader", server.name()), Warning::FollowerLagging.remedy())
             })
             .collect();
         problems.extend(self.warnings(|warning| warning != Warning::FollowerLagging || lags.is_empty()));
@@ -49,103 +46,117 @@ impl Ensemble<'_> {
         problems
     }
 
+    /// The leader's word that it lacks voters.
+    pub(super) fn missing_voters(&self) -> Option<Problem> {
+        let (synced, voters) = self.synced_voters().filter(|(synced, voters)| synced < voters)?;
+        let reason = format!("only {synced} of {voters} voters are in the quorum");
+        Some(Problem::new(reason, "Do not restart other members until all voters are back."))
+    }
+
     /// Servers share their store and their tree, so a warning of several servers is one problem.
     fn warnings(&self, is_wanted: impl Fn(Warning) -> bool) -> Vec<Problem> {
-        let mut found: Vec<((&str, &str), Vec<&str>)> = Vec::new();
-        for (name, health) in self.servers.iter().filter_map(|server| Some((&*server.name, server.health()?))) {
+        let mut found: Vec<((Warning, &str), Vec<&str>)> = Vec::new();
+        for (name, health) in self.servers.iter().filter_map(|server| Some((server.name(), server.health()?))) {
             for &warning in health.warnings.iter().filter(|warning| is_wanted(**warning)) {
-                let texts = (health.reason_for(warning), warning.remedy());
-                match found.iter_mut().find(|(known, _)| *known == texts) {
+                let problem = (warning, health.reason_for(warning));
+                match found.iter_mut().find(|(known, _)| *known == problem) {
                     Some((_, names)) => names.push(name),
-                    None => found.push((texts, vec![name])),
+                    None => found.push((problem, vec![name])),
                 }
             }
         }
-        let problems = found.into_iter().map(|((reason, remedy), names)| {
+        let problems = found.into_iter().map(|((warning, reason), names)| {
             let verb = if names.len() == 1 { "reports" } else { "report" };
-            Problem::new(format!("{} {verb} that {reason}", listed(names.into_iter(), "and")), remedy)
+            Problem::new(format!("{} {verb} that {reason}", listed(names, And)), warning.remedy())
         });
         problems.collect()
     }
 
-    /// Reports a conflict if several servers accept writes independently: two leaders, or a standalone server listed
-    /// together with other working servers.
+    /// Reports two servers with one id, or servers that accept writes independently: two leaders, or a standalone server
+    /// beside others.
     fn conflict(&self) -> Option<Problem> {
-        let with_role = |role| self.working().filter(move |server| server.role() == Some(role));
-        // The user may have listed both the client port and the admin port of one server. Count each kind of port
-        // separately, so that such a server does not look like two. With the membership, no server is listed twice.
-        let is_repeated = |role| {
-            let count = |port| {
-                let has_port = |server: &&Server| matches!(server.finding, Finding::Reported(own, _) if own == port);
-                with_role(role).filter(has_port).count()
-            };
-            let (client, admin) = (count(Port::Client), count(Port::Admin));
-            (if self.membership.is_some() { client + admin } else { client.max(admin) }) > 1
-        };
-        let standalone = with_role(ServingState::Standalone).count();
+        let with_role = |role| self.servers.iter().filter(move |server| server.role() == Some(role));
         let reports = || self.servers.iter().filter_map(Server::health);
         let twin = reports()
             .find(|one| reports().any(|other| one.id == other.id && one.role.is_some() && other.role.is_none()));
+        let standalone: Vec<_> = with_role(ServingState::Standalone).collect();
+        let leaders = self.working().filter(|server| server.role() == Some(ServingState::Leading));
         if let Some(id) = twin.and_then(|health| health.id) {
             Some(Problem::new(format!("two servers have the id {}", id.0), "Check the file myid of each."))
-        } else if self.membership.is_some() && standalone > 0 {
-            let names = names(with_role(ServingState::Standalone), "and");
-            Some(Problem::new(
-                format!("{names} reports that it is standalone"),
-                format!("Check the zoo.cfg of {names}."),
-            ))
-        } else if is_repeated(ServingState::Standalone) || (1..self.working().count()).contains(&standalone) {
+        } else if are_several(&standalone)
+            || !standalone.is_empty() && self.working().any(|it| it.role() != Some(ServingState::Standalone))
+        {
             let reason = "these servers are not one ensemble, because at least one is standalone";
             Some(Problem::new(reason, "Check the addresses, and the zoo.cfg of each server."))
         } else {
             let remedy = "If this lasts, check that all servers have the same member list.";
-            is_repeated(ServingState::Leading).then(|| Problem::new("more than one server claims to lead", remedy))
+            let leaders: Vec<_> = leaders.filter(|server| !self.is_behind_balancer(server)).collect();
+            are_several(&leaders).then(|| Problem::new("more than one server claims to lead", remedy))
         }
     }
 
-    /// The server's own account of a problem that no election will solve: a fault, or a wait for the operator.
-    pub(super) fn needing_operator(&self, server: &Server) -> Option<Problem> {
+    /// Whether a load balancer has passed `srvr` to the leader, and the question for the id to a member that follows it.
+    fn is_behind_balancer(&self, server: &Server<'_>) -> bool {
+        let epoch = |server: &Server<'_>| Some(server.health()?.zxid?.epoch());
+        let is_found_leader = |it: &&Server<'_>| !it.seen.is_named && it.role() == Some(ServingState::Leading);
+        let is_client_port = server.seen.report().is_some_and(|report| report.port == Port::Client);
+        let mut found = self.working().filter(is_found_leader).filter_map(epoch);
+        server.seen.is_named && is_client_port && found.any(|other| Some(other) == epoch(server))
+    }
+
+    /// A problem that no election will solve: a fault, a wait for the operator, or the wrong server at an address.
+    pub(super) fn needing_operator(&self, server: &Server<'_>) -> Option<Problem> {
+        let (name, remedy) = (server.name(), self.remedy(server)?);
+        if server.standing == Standing::Misplaced {
+            let what = match server.seen.report()?.health.id {
+                Some(id) => format!("has the id {}", id.0),
+                None => "is standalone".to_owned(),
+            };
+            return Some(Problem::new(
+                format!("the server at the address of server {} {what}", server.id()?.0),
+                remedy,
+            ));
+        }
         let health = server.health()?;
         let needs_decision = health.explanation().is_some_and(|explanation| explanation.wait == Wait::Decision);
-        let remedy = self.remedy(server).filter(|_| needs_decision || health.state.is_fault())?;
-        Some(match health.state {
-            State::Diverged => Problem::new(format!("{} has diverged", server.name), remedy),
-            _ => Problem::new(format!("{} reports that {}", server.name, health.reason()), remedy),
-        })
+        match health.state {
+            State::Diverged => Some(Problem::new(format!("{name} has diverged"), remedy)),
+            state if needs_decision || state.is_fault() => {
+                Some(Problem::new(format!("{name} reports that {}", health.reason()), remedy))
+            }
+            _ => None,
+        }
     }
 
     /// Why the server does not accept writes.
-    fn of_finding(&self, server: &Server) -> Option<Problem> {
-        let Server { name, host, .. } = server;
-        let of_state = |health: &Health| match health.state {
-            state if state.accepts_writes() => None,
-            State::Starting => {
-                Some(("is still starting", "Its log shows the progress, or what it waits for.".to_owned()))
-            }
-            State::Stopping => Some(("is shutting down", format!("Start {name} again."))),
-            State::Synchronizing => Some((
-                "is joining the leader",
-                "Wait. If this lasts, check its disk, initLimit and the network to the leader's quorum port."
-                    .to_owned(),
-            )),
-            _ => Some((
-                "is not connected to the leader",
-                format!("Check the log of {name}, and that it can reach the leader."),
-            )),
-        };
+    fn out_of_service(&self, server: &Server<'_>) -> Option<Problem> {
+        const JOINS: &str = "is joining the leader";
+        const IS_OUTSIDE: &str = "is not connected to the leader";
         if let Some(problem) = self.needing_operator(server) {
             return Some(problem);
         }
-        let (problem, remedy) = match &server.finding {
-            Finding::Reported(_, health) => of_state(health)?,
-            Finding::Inferred(state) => of_state(&Health::new(*state))?,
-            Finding::Silent => ("does not respond", format!("Check whether {name} on {host} is paused or overloaded.")),
-            Finding::Down => ("is down", format!("Start {name} on {host}. If it is running, check the network to it.")),
-            Finding::Unreachable => {
-                ("is unreachable", "Start the server. If it is running, check the network to it.".into())
-            }
-            Finding::Unknown => return None,
+        let problem = match (server.standing, server.health()) {
+            (_, Some(health)) => match (health.state, health.explanation().map(|it| it.cause)) {
+                (state, _) if state.accepts_writes() => return None,
+                (State::Starting, _) => "is still starting",
+                (State::Stopping, _) => "is shutting down",
+                (_, Some(Cause::NoLink)) => "gets no answer from the leader's quorum port",
+                (State::Synchronizing, _) => JOINS,
+                _ => IS_OUTSIDE,
+            },
+            (Standing::Down, _) => "is unreachable",
+            (Standing::Joining, _) => JOINS,
+            (Standing::Disconnected, _) => IS_OUTSIDE,
+            _ => return None,
         };
-        Some(Problem::new(format!("{name} {problem}"), remedy))
+        let remedy = self.remedy(server).unwrap_or_else(|| "Its log says what it does, or what it waits for.".into());
+        Some(Problem::new(format!("{} {problem}", server.name()), remedy))
     }
+}
+
+/// Whether these are several servers. The operator may have named the client port and the admin port of one.
+fn are_several(servers: &[&Server<'_>]) -> bool {
+    let count = |port| servers.iter().filter_map(|it| it.seen.report()).filter(|report| report.port == port).count();
+    let ids: BTreeSet<_> = servers.iter().filter_map(|server| server.id()).collect();
+    count(Port::Client).max(count(Port::Admin)).max(ids.len()) > 1
 }

@@ -10,17 +10,18 @@ use zoo_core::replica::message::ServingState;
 use zoo_core::wire::trust::Trust;
 
 use super::Ensemble;
-use super::server::{Finding, Server};
-use crate::admin::diagnosis::{START_OR_INITIALIZE, Wait};
+use super::server::Conjunction::And;
+use super::server::{Server, listed};
+use super::standing::Standing;
+use crate::admin::diagnosis::{Cause, Wait};
 use crate::admin::health::{Health, State, Warning};
 
-const JOIN_QUORUM: &str = "The other members have a leader, so leave them as they are. If this member does not join them, \
-    read its log and the leader's. Check the network between their election and quorum ports, and compare their files \
-    myid, their member lists and their settings for TLS and SASL.";
+const JOIN_QUORUM: &str =
+    "The other members have a leader, so leave them as they are. If this member does not join them";
 
-const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it is. If they do not begin to serve, read their \
-    logs. Check the network between their election and quorum ports, and compare their files myid, their member lists and \
-    their settings for TLS and SASL.";
+const CONNECT_VOTERS: &str = "Enough voters are running, so keep all data as it is. If they do not begin to serve";
+
+const COMPARE_SETTINGS: &str = "Then read the members' logs, and compare their files myid, their member lists and their settings for TLS and SASL.";
 
 const ASK_OTHERS: &str = "Change nothing before you know the state of the other members, because they may have a leader. If \
     they do not answer here, ask them from another machine. If they are lost for good, see \"Recover from a lost quorum\" \
@@ -35,51 +36,84 @@ const STOP_STANDALONE: &str = "This server is standalone, so the writes of its c
 const NAME_OTHERS: &str = "If the server is down, start it. If it is a member of an ensemble, the others may still serve: \
     name all members with --server.";
 
+const READ_LOG: &str = "Read the server's log. Apache's server gives the reason only there.";
+
 impl Ensemble<'_> {
     /// What to do about the state of `server`. `None` if nothing is needed, or if the remedy of a warning says it.
-    pub(super) fn remedy<'a>(&self, server: &'a Server) -> Option<&'a str> {
-        if server.finding == Finding::Unreachable {
-            return Some(if self.servers.len() == 1 && !self.is_alone { NAME_OTHERS } else { START_SERVER });
-        }
-        let health = server.health()?;
-        let is_member = |other: &Server| other.role().is_some_and(|role| role != ServingState::Standalone);
-        if health.role == Some(ServingState::Standalone) && self.servers.iter().any(is_member) {
-            return Some(STOP_STANDALONE);
-        }
+    pub(super) fn remedy(&self, server: &Server<'_>) -> Option<String> {
+        let is_beside_members = self.members().is_some() || self.servers.iter().any(is_in_quorum);
+        let health = server.seen.report().map(|report| &report.health);
+        let fixed = match (server.standing, health) {
+            (Standing::Down, _) if self.servers.len() == 1 && !self.is_alone() => NAME_OTHERS,
+            (Standing::Down, _) => START_SERVER,
+            (Standing::Reporting | Standing::Misplaced, Some(Health { role: Some(ServingState::Standalone), .. }))
+                if is_beside_members =>
+            {
+                STOP_STANDALONE
+            }
+            (Standing::Misplaced, _) => {
+                let id = server.id()?.0;
+                return Some(format!(
+                    "If this server is meant to be server {id}, stop it, write {id} into its file myid, and start it. \
+                     Otherwise correct the address of server {id}."
+                ));
+            }
+            (Standing::Reporting, Some(health)) => return self.of_report(health),
+            _ => return None,
+        };
+        Some(fixed.to_owned())
+    }
+
+    fn of_report(&self, health: &Health) -> Option<String> {
         let Some(own) = health.explanation().filter(|_| health.state != State::Diverged) else {
-            return health.remedy();
+            return health.remedy().or_else(|| (health.state == State::NotServing).then_some(READ_LOG)).map(Into::into);
+        };
+        let waits_for = &health.diagnosis.as_ref()?.waits_for;
+        let needs_only_votes = own.wait == Wait::Election || own.cause == Cause::VoteIgnored;
+        let check = |begin| format!("{begin}, check {}. {COMPARE_SETTINGS}", self.ports_to_check(health));
+        let advice = if self.servers.iter().any(is_in_quorum) {
+            check(JOIN_QUORUM)
+        } else if self.may_serve_elsewhere() {
+            ASK_OTHERS.to_owned()
+        } else if needs_only_votes && (self.are_running(waits_for) || self.could_elect()) {
+            check(CONNECT_VOTERS)
+        } else {
+            return Some(own.remedy.clone());
         };
         let is_cause = |warning| matches!(warning, &Warning::DiskFull | &Warning::CredentialsRejected);
-        let needs_only_votes = own.wait == Wait::Election || own.remedy == START_OR_INITIALIZE;
-        let advice = if self.has_quorum() {
-            JOIN_QUORUM
-        } else if self.may_serve_elsewhere() {
-            ASK_OTHERS
-        } else if needs_only_votes && (self.are_running(&health.diagnosis.as_ref()?.waits_for) || self.could_elect()) {
-            CONNECT_VOTERS
-        } else {
-            return Some(&own.remedy);
-        };
         Some(advice).filter(|_| !health.warnings.iter().any(is_cause))
     }
 
-    /// Whether a server is in a quorum that has confirmed it lately. It may have a fault all the same.
-    fn has_quorum(&self) -> bool {
-        let mut reports = self.servers.iter().filter_map(Server::health);
-        reports.any(|health| health.role.is_some() && health.voters.is_some() && health.state != State::LeaseOverdue)
+    /// A member that has elected a leader needs that one's quorum port. Until then, it needs the election ports.
+    fn ports_to_check(&self, health: &Health) -> String {
+        let members = || self.members().into_iter().flat_map(|all| all.members.values());
+        if let Some(leader) = health.leader {
+            let address = members().find(|it| it.id == leader).and_then(|it| it.addresses.first());
+            let address = address.map(|it| format!(", {}", it.quorum)).unwrap_or_default();
+            return format!("the network to the quorum port of server {}{address}", leader.0);
+        }
+        let needed = members().filter(|it| it.is_participant() || Some(it.id) == health.id);
+        let ports = Vec::from_iter(needed.filter_map(|it| Some(&it.addresses.first()?.election)));
+        let ports = if ports.is_empty() { String::new() } else { format!(" {}", listed(ports, And)) };
+        format!("the network between the election ports{ports}, and then to the quorum ports")
     }
 
     /// Whether a majority of the voters has answered, with votes that count.
     fn could_elect(&self) -> bool {
-        let counts = |health: &&Health| health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Complete);
-        let voters = self.servers.iter().filter(|server| server.is_voter).filter_map(Server::health);
-        let ids: BTreeSet<_> = voters.filter(counts).map(|health| health.id).collect();
-        self.voters().is_some_and(|voters| ids.len() as u64 > voters / 2)
+        let counts = |health: &Health| health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Complete);
+        let counting = self.servers.iter().filter(|server| server.health().is_some_and(counts));
+        let ids: BTreeSet<_> = counting.filter_map(Server::id).collect();
+        self.members().is_some_and(|all| all.contains_quorum(ids))
     }
 
     /// Whether all these members have answered.
     fn are_running(&self, ids: &[ServerId]) -> bool {
-        let answers = |id| self.servers.iter().filter_map(Server::health).any(|health| health.id == Some(id));
-        ids.iter().copied().all(answers)
+        ids.iter().all(|id| self.servers.iter().any(|server| server.id() == Some(*id) && server.health().is_some()))
     }
+}
+
+/// Whether the server is in a quorum that has confirmed it lately. It may have a fault all the same.
+fn is_in_quorum(server: &Server<'_>) -> bool {
+    server.role().is_some_and(|role| role != ServingState::Standalone)
+        && server.health().is_some_and(|health| health.state != State::LeaseOverdue)
 }

@@ -1,33 +1,50 @@
 use zoo_core::ids::ServerId;
-use zoo_core::replica::message::ServingState;
+use zoo_core::replica::message::ServingState::{self, Following, Leading, Standalone};
+use zoo_core::replica::message::{EnsembleReport, HistoryReport};
 use zoo_core::wire::trust::Trust;
 
+use super::Miss::{NoPort, Refused, Silent};
 use super::*;
-use crate::admin::diagnosis::{Diagnosis, Explanation, START_OR_INITIALIZE, Wait};
+use crate::admin::diagnosis::{Cause, Diagnosis, Explanation, Wait};
 use crate::admin::health::{Health, LAG_MAX, State, Warning};
 
-fn reported(health: Health) -> Finding {
-    Finding::Reported(Port::Admin, Box::new(health))
+fn reported(health: Health) -> Answer {
+    Ok(Box::new(Report { port: Port::Admin, health, details: Details::default() }))
 }
 
 fn with(role: ServingState, state: State) -> Health {
-    Health { role: Some(role), voters: Some(3), ..Health::new(state) }
+    Health { role: Some(role), voters: (role != Standalone).then_some(3), ..Health::new(state) }
 }
 
-fn serving(role: ServingState) -> Finding {
+fn serving(role: ServingState) -> Answer {
     reported(with(role, State::Serving))
 }
 
-fn servers(findings: &[Finding]) -> Vec<Server> {
-    let server = |(id, finding): (i64, &Finding)| Server {
+fn leader(synced: u64) -> Answer {
+    reported(Health { synced_voters: Some(synced), ..with(Leading, State::Serving) })
+}
+
+fn looking() -> Answer {
+    reported(Health::new(State::Electing))
+}
+
+/// Members that the caller has found, with ids from 1.
+fn seen(answers: &[Answer]) -> Vec<Seen> {
+    let seen = |(id, answer): (i64, &Answer)| Seen {
         name: format!("server {id}"),
         id: Some(ServerId(id)),
-        is_voter: true,
-        is_running: *finding != Finding::Down,
-        finding: finding.clone(),
-        ..Server::default()
+        is_named: false,
+        answer: answer.clone(),
+        is_in_contact: false,
+        lag: None,
     };
-    (1..).zip(findings).map(server).collect()
+    (1..).zip(answers).map(seen).collect()
+}
+
+/// Addresses that the operator has named, and that have only the ids that they tell.
+fn named(answers: &[Answer]) -> Vec<Seen> {
+    let name = |seen: Seen| Seen { is_named: true, id: seen.report().and_then(|it| it.health.id), ..seen };
+    seen(answers).into_iter().map(name).collect()
 }
 
 fn membership(count: usize) -> Membership {
@@ -35,140 +52,301 @@ fn membership(count: usize) -> Membership {
     Membership::parse_text(&lines.join("\n")).unwrap()
 }
 
-/// The verdict of the console, which knows the membership. Checks that `status` would give the same level.
-fn of_members(findings: &[Finding]) -> Verdict {
-    let verdict = Verdict::of(&servers(findings), Some(&membership(findings.len())));
-    assert_eq!(verdict.level, Verdict::of(&servers(findings), None).level, "{findings:?}");
-    verdict
+fn of_members(answers: &[Answer]) -> Verdict {
+    judge(Scope::Ensemble(Some(&membership(answers.len()))), &seen(answers))
 }
 
-/// The verdict of `status`.
-fn of_addresses(findings: &[Finding]) -> String {
-    let verdict = Verdict::of(&servers(findings), None);
+fn text(verdict: &Verdict) -> String {
     format!("{}: {}", if verdict.is_certain { verdict.level.name() } else { "unknown" }, verdict.reasons.join("; "))
+}
+
+/// The verdict if nobody has given a list of members.
+fn of_addresses(answers: &[Answer]) -> String {
+    text(&judge(Scope::Ensemble(None), &named(answers)))
+}
+
+/// Member `id` of three without a leader, with the diagnosis that a real server gives.
+fn waiting(id: i64, leader: Option<i64>, history: HistoryReport) -> Health {
+    let others = (1..=3).filter(|other| *other != id && leader.is_none()).map(ServerId);
+    let state = match (history.trust, leader) {
+        (Trust::Diverged, _) => State::Diverged,
+        (_, Some(_)) => State::Synchronizing,
+        (_, None) => State::Electing,
+    };
+    let report = EnsembleReport {
+        serving_state: ServingState::Looking,
+        voters: 3,
+        leader: leader.map(ServerId),
+        epoch: zoo_core::ids::Epoch(1),
+        election_ms: None,
+        elections: 1,
+        outstanding_proposals: 0,
+        commits: 0,
+        contacts: Vec::new(),
+        learners: Vec::new(),
+        pending_syncs: 0,
+        digest_mismatches: 0,
+        history: HistoryReport { waits_for: others.collect(), ..history },
+    };
+    let diagnosis = Some(crate::monitor::diagnosis::diagnose(&report));
+    Health { id: Some(ServerId(id)), leader: report.leader, voters: Some(3), diagnosis, ..Health::new(state) }
+}
+
+fn trusted(trust: Trust) -> HistoryReport {
+    HistoryReport { trust, ..HistoryReport::default() }
+}
+
+/// Every kind of answer that member `id` of three can give.
+fn all_answers(id: i64) -> Vec<Answer> {
+    let (next, complete) = (id % 3 + 1, || trusted(Trust::Complete));
+    let member =
+        |role, state, leader| Health { id: Some(ServerId(id)), leader: Some(ServerId(leader)), ..with(role, state) };
+    let healths = [
+        Health { synced_voters: Some(3), ..member(Leading, State::Serving, id) },
+        Health { synced_voters: Some(2), ..member(Leading, State::Serving, id) },
+        member(Leading, State::DiskHanging, id),
+        member(Leading, State::LeaseOverdue, id),
+        member(Following, State::Serving, next),
+        member(Following, State::Serving, next % 3 + 1),
+        member(Following, State::DiskFull, next),
+        member(Following, State::LeaseOverdue, next),
+        Health { warnings: vec![Warning::ConnectionsFull], ..member(Following, State::Serving, next) },
+        waiting(id, None, complete()),
+        waiting(id, None, trusted(Trust::Empty)),
+        waiting(id, None, trusted(Trust::Diverged)),
+        waiting(id, None, HistoryReport { has_damaged_files: true, ..trusted(Trust::Recovering) }),
+        waiting(id, None, HistoryReport { awaits_data: true, ..trusted(Trust::Empty) }),
+        waiting(id, None, HistoryReport { is_newly_restored: true, ..complete() }),
+        waiting(id, None, HistoryReport { declined: Some(ServerId(next)), ..complete() }),
+        waiting(id, Some(next), HistoryReport { lacks_link: true, ..complete() }),
+        waiting(next, None, complete()),
+        Health::new(State::Starting),
+        Health::new(State::NotServing),
+        with(Standalone, State::Serving),
+    ];
+    let (no_route, tls) = (Miss::NoRoute("no route".into()), Miss::Tls("bad".into()));
+    let misses = [
+        Refused,
+        Silent,
+        no_route,
+        Miss::NoName,
+        NoPort,
+        Miss::Pending,
+        Miss::Closed,
+        Miss::NeedsTls,
+        tls,
+        Miss::Stranger,
+    ];
+    healths.into_iter().map(reported).chain(misses.map(Err)).collect()
+}
+
+#[test]
+fn all_answers_of_three_members() {
+    let (list, [ones, twos, threes]) = (membership(3), [1, 2, 3].map(all_answers));
+    let mut levels = BTreeSet::new();
+    for one in &ones {
+        for two in &twos {
+            for three in &threes {
+                let answers = [one.clone(), two.clone(), three.clone()];
+                let all_named = Vec::from_iter(seen(&answers).into_iter().map(|it| Seen { is_named: true, ..it }));
+                for (members, seen) in
+                    [(Some(&list), seen(&answers)), (Some(&list), all_named), (None, named(&answers))]
+                {
+                    let verdict = judge(Scope::Ensemble(members), &seen);
+                    check(&verdict, &seen, members);
+                    levels.insert((verdict.level as u8, verdict.is_certain));
+                }
+            }
+        }
+    }
+    assert_eq!(levels.len(), 5, "only `degraded` is always certain");
+}
+
+/// What holds for every verdict on three members.
+fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
+    let own = || {
+        seen.iter().filter_map(|it| Some(&it.report()?.health).filter(|own| own.id.is_none_or(|id| Some(id) == it.id)))
+    };
+    let has_role = |health: &&Health| matches!(health.role, Some(Leading | Following));
+    let is = |level| verdict.level == level && verdict.is_certain;
+    let unproved = seen.iter().filter(|it| it.answer.as_ref().is_err_and(|miss| *miss != Refused)).count();
+    let leader_has_fault = own().any(|it| it.role == Some(Leading) && it.state == State::DiskHanging);
+    // Two members that gave no sign may be a quorum.
+    assert!(!is(Level::Unavailable) || unproved < 2 || leader_has_fault, "silence is no outage: {seen:?} {verdict:?}");
+    let works = own().filter(has_role).any(|health| health.state.accepts_writes());
+    assert!(!is(Level::Unavailable) || !works || leader_has_fault, "a member serves: {seen:?} {verdict:?}");
+    let is_standalone = members.is_none() && own().any(|health| health.role == Some(Standalone));
+    assert!(verdict.level == Level::Unavailable || works || is_standalone, "none serves: {seen:?} {verdict:?}");
+    let sound = own().filter(has_role).filter(|it| it.state.accepts_writes() && it.warnings.is_empty()).count();
+    assert!(!is(Level::Healthy) || sound == 3, "healthy means checked: {seen:?} {verdict:?}");
+    if own().filter(has_role).any(|health| health.state != State::LeaseOverdue) {
+        let remedies = verdict.servers.iter().filter_map(|server| server.remedy.as_ref());
+        // `discard` deletes nothing, and is the only way back for a diverged member.
+        for advice in remedies.chain(&verdict.advice).filter(|it| !it.contains("deletes nothing")) {
+            let is_harmful = |word: &&str| advice.to_lowercase().contains(*word);
+            let word = ["recover", "initialize", "discard", "restore ", "repair"].into_iter().find(is_harmful);
+            assert_eq!(word, None, "beside a quorum: {seen:?} {verdict:?}");
+        }
+    }
+    for id in (1..=3).map(ServerId) {
+        let fit = seen.iter().filter(|it| it.id != Some(id)).filter(|it| match &it.answer {
+            Ok(report) => report.health.state.accepts_writes() || report.health.id != it.id,
+            Err(miss) => *miss != Refused && !miss.is_silence(),
+        });
+        let can_stop = members.is_some_and(|all| matches!(CanStop::of(seen, all, id), CanStop::Yes(_)));
+        assert!(!can_stop || fit.count() == 2, "{id:?} must not stop: {seen:?}");
+    }
 }
 
 #[test]
 fn a_verdict_claims_only_what_is_known() {
-    let leader =
-        |synced| reported(Health { synced_voters: Some(synced), ..with(ServingState::Leading, State::Serving) });
-    assert_eq!(
-        of_addresses(&[leader(3), Finding::Unknown]),
-        "unknown: clients can write, but server 2 could not be asked"
-    );
+    let follower = || serving(Following);
+    assert_eq!(of_addresses(&[leader(3), Err(NoPort)]), "unknown: clients can write, but server 2 could not be asked");
     assert!(of_addresses(&[leader(3)]).starts_with("unknown: "), "the others may have warnings");
     assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
     assert_eq!(
-        of_addresses(&vec![
-            reported(Health { id: Some(ServerId(1)), ..with(ServingState::Following, State::Serving) });
-            3
-        ]),
+        of_addresses(&vec![reported(Health { id: Some(ServerId(1)), ..with(Following, State::Serving) }); 3]),
         "unknown: the ensemble has a quorum, but only 1 of its 3 voters were asked"
     );
-    assert_eq!(of_addresses(&[leader(3), Finding::Unreachable]), "degraded: server 2 is unreachable");
+    assert_eq!(of_addresses(&[leader(3), Err(Silent)]), "degraded: server 2 is unreachable");
     assert_eq!(
-        of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Finding::Unreachable]),
+        of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Err(Refused)]),
         "unknown: no server that answered accepts writes, but the others could not be asked"
     );
-    let follower = || serving(ServingState::Following);
     assert_eq!(of_members(&[leader(2), follower(), follower()]).level, Level::Degraded);
-    assert_eq!(of_members(&[leader(2), follower(), Finding::Down]).headline(), "Server 3 is down.");
+    let down = of_members(&[leader(2), follower(), Err(Refused)]);
+    assert_eq!(text(&down), "degraded: only 2 of 3 voters are in the quorum; server 3 is unreachable");
+    assert_eq!(down.headline, "Server 3 is unreachable.");
+    assert_eq!(text(&judge(Scope::Alone, &named(&[Err(Silent)]))), "unavailable: no server responds");
+}
+
+#[test]
+fn a_member_is_down_only_with_proof() {
+    let third = |answers: [Answer; 3]| of_members(&answers).servers[2].standing;
+    let follower = || serving(Following);
+    assert_eq!(third([leader(2), follower(), Err(Silent)]), Standing::Down);
+    assert_eq!(third([leader(3), follower(), Err(Silent)]), Standing::Vouched(Following));
+    assert_eq!(third([leader(3), follower(), Err(Refused)]), Standing::Down);
+    assert_eq!(third([looking(), looking(), Err(Silent)]), Standing::Unknown);
+    assert_eq!(third([leader(2), Err(Refused), Err(Refused)]), Standing::Unknown, "one of them follows");
+    let listing = |role: Option<LearnerRole>| {
+        let learners = Some(Vec::from_iter(role.map(|role| Learner { id: ServerId(3), role, lag: None })));
+        leader(2).map(|report| Box::new(Report { details: Details { learners, ..Details::default() }, ..*report }))
+    };
+    assert_eq!(third([listing(None), follower(), Err(NoPort)]), Standing::Disconnected);
+    assert_eq!(third([listing(Some(LearnerRole::Syncing)), follower(), Err(Refused)]), Standing::Joining);
+    let mut in_contact = seen(&[looking(), Err(Refused), Err(Refused)]);
+    in_contact[2].is_in_contact = true;
+    assert_eq!(judge(Scope::Ensemble(Some(&membership(3))), &in_contact).title, "No leader");
 }
 
 #[test]
 fn independent_servers_are_not_healthy() {
     let with_id = |health| reported(Health { id: Some(ServerId(2)), ..health });
-    let twins = [with_id(with(ServingState::Leading, State::Serving)), with_id(Health::new(State::Electing))];
+    let twins = [with_id(with(Leading, State::Serving)), with_id(Health::new(State::Electing))];
     assert!(of_addresses(&twins).ends_with("; two servers have the id 2"));
-    let (leader, standalone) = (|| serving(ServingState::Leading), || serving(ServingState::Standalone));
-    assert_eq!(of_addresses(&[leader(), leader()]), "degraded: more than one server claims to lead");
-    for other in [ServingState::Standalone, ServingState::Following] {
-        assert!(of_addresses(&[standalone(), serving(other)]).starts_with("degraded: these servers are not"));
+    assert_eq!(of_addresses(&[serving(Leading), serving(Leading)]), "degraded: more than one server claims to lead");
+    for other in [Standalone, Following] {
+        assert!(of_addresses(&[serving(Standalone), serving(other)]).starts_with("degraded: these servers are not"));
     }
-    assert_eq!(of_members(&[leader(), standalone()]).headline(), "Server 2 reports that it is standalone.");
-    let same_server = Finding::Reported(Port::Client, Box::new(with(ServingState::Standalone, State::Serving)));
-    assert_eq!(of_addresses(&[standalone(), same_server]), "healthy: ready");
+    let same_server = serving(Standalone).map(|report| Box::new(Report { port: Port::Client, ..*report }));
+    assert_eq!(of_addresses(&[serving(Standalone), same_server]), "healthy: ready");
+}
+
+#[test]
+fn another_server_in_a_members_place_is_named() {
+    let second = |state| reported(Health { id: Some(ServerId(2)), ..state });
+    let follower = || second(with(Following, State::Serving));
+    let wrong_id = of_members(&[leader(2), follower(), second(Health::new(State::Starting))]);
+    assert_eq!(wrong_id.headline, "The server at the address of server 3 has the id 2.");
+    assert!(wrong_id.advice[0].contains("write 3 into its file myid"), "{wrong_id:?}");
+    let standalone = of_members(&[leader(2), follower(), serving(Standalone)]);
+    assert_eq!(standalone.headline, "The server at the address of server 3 is standalone.");
+    assert!(standalone.advice[0].contains("stop it now"), "{standalone:?}");
+    // The address of server 3 was a guess, and may lead to server 2.
+    assert_eq!(of_members(&[leader(2), follower(), follower()]).servers[2].standing, Standing::Unknown);
+    assert_eq!(judge(Scope::Ensemble(None), &named(&[serving(Standalone)])).servers[0].remedy, None);
 }
 
 #[test]
 fn the_verdict_names_the_cause() {
-    use Finding::{Down, Unknown};
-    let (leader, follower) = (|| serving(ServingState::Leading), || serving(ServingState::Following));
-    let (looking, syncing) = (|| reported(Health::new(State::Electing)), Finding::Inferred(State::Synchronizing));
-    let five = |fourth, fifth| vec![leader(), follower(), follower(), fourth, fifth];
-    for (findings, level, headline, detail) in [
-        (five(follower(), follower()), Level::Healthy, "All 5 servers are", "any 2 servers"),
-        (five(follower(), Down), Level::Degraded, "Server 5 is down.", "any one server"),
-        (five(syncing, Down), Level::Degraded, "leader, and server 5 is down", "one more failure"),
-        (vec![leader(), follower(), Unknown], Level::Healthy, "the role of server 3 is unknown", "read and write."),
-        (vec![looking(), looking(), Down], Level::Unavailable, "an election is in progress", "neither"),
-        (
-            vec![looking(), looking(), Down, Down, Down],
-            Level::Unavailable,
-            "2 of 5 voting servers are reachable, and 3",
-            "neither",
-        ),
+    let (follower, down) = (|| serving(Following), || Err(Refused));
+    let five = |fourth, fifth| {
+        let leader = reported(Health { voters: Some(5), ..with(Leading, State::Serving) });
+        vec![leader, follower(), follower(), fourth, fifth]
+    };
+    let syncing = reported(Health::new(State::Synchronizing));
+    for (answers, level, headline, detail) in [
+        (five(follower(), follower()), Level::Healthy, "5 of 5 voters", "any 2 servers"),
+        (five(follower(), down()), Level::Degraded, "Server 5 is unreachable.", "any one server"),
+        (five(syncing, down()), Level::Degraded, "leader, and server 5 is unreachable", "one more failure"),
+        (vec![serving(Leading), follower(), Err(NoPort)], Level::Healthy, "3 could not be asked", "read and write."),
+        (vec![looking(), looking(), down()], Level::Unavailable, "they have no leader", "neither"),
+        (vec![looking(), looking(), down(), down(), down()], Level::Unavailable, "2 of 5 voting servers", "neither"),
     ] {
-        let verdict = of_members(&findings);
-        assert!(verdict.level == level && verdict.headline().contains(headline), "{verdict:?}");
+        let verdict = of_members(&answers);
+        assert!(verdict.level == level && verdict.headline.contains(headline), "{verdict:?}");
         assert!(verdict.detail.contains(detail), "{verdict:?}");
     }
 }
 
 #[test]
+fn the_remedy_names_the_port_that_a_member_needs() {
+    let third = |health| of_members(&[leader(2), serving(Following), reported(health)]);
+    let unlinked = third(waiting(3, Some(1), HistoryReport { lacks_link: true, ..trusted(Trust::Complete) }));
+    assert_eq!(unlinked.headline, "Server 3 gets no answer from the leader's quorum port.");
+    assert!(unlinked.advice[0].contains("quorum port of server 1, zk1:2888"), "{unlinked:?}");
+    let unheard = third(waiting(3, None, trusted(Trust::Complete)));
+    assert!(unheard.advice[0].contains("election ports zk1:3888, zk2:3888 and zk3:3888"), "{unheard:?}");
+}
+
+#[test]
 fn a_fault_stops_the_ensemble_if_all_writes_pass_through_that_server() {
-    let (follower, inferred) = (|| serving(ServingState::Following), || Finding::Inferred(State::Serving));
+    let follower = || serving(Following);
     for state in State::ALL.into_iter().filter(|state| state.is_fault()) {
         let faulty = |role| reported(Health { id: Some(ServerId(1)), ..with(role, state) });
         let check = |verdict: Verdict, level| {
             assert!(verdict.level == level && verdict.reasons[0].contains(state.reason()), "{verdict:?}");
             assert!(verdict.advice[0].contains(state.remedy().unwrap()), "{verdict:?}");
         };
-        check(Verdict::of(&servers(&[faulty(ServingState::Standalone)]), None), Level::Unavailable);
-        check(of_members(&[faulty(ServingState::Leading), inferred(), inferred()]), Level::Unavailable);
-        check(
-            of_members(&[faulty(ServingState::Following), serving(ServingState::Leading), follower()]),
-            Level::Degraded,
-        );
+        check(judge(Scope::Ensemble(None), &named(&[faulty(Standalone)])), Level::Unavailable);
+        check(of_members(&[faulty(Leading), Err(Refused), Err(Refused)]), Level::Unavailable);
+        check(of_members(&[faulty(Following), serving(Leading), follower()]), Level::Degraded);
 
         let level = if state == State::LeaseOverdue { Level::Degraded } else { Level::Unavailable };
-        check(of_members(&[faulty(ServingState::Leading), follower(), follower()]), level);
-        check(
-            of_members(&[faulty(ServingState::Leading), serving(ServingState::Leading), follower()]),
-            Level::Degraded,
-        );
-        let of_other = reported(Health { leader: Some(ServerId(3)), ..with(ServingState::Following, State::Serving) });
-        check(of_members(&[faulty(ServingState::Leading), of_other, inferred()]), Level::Degraded);
+        check(of_members(&[faulty(Leading), follower(), follower()]), level);
+        check(of_members(&[faulty(Leading), serving(Leading), follower()]), Level::Degraded);
+        let of_other = reported(Health { leader: Some(ServerId(3)), ..with(Following, State::Serving) });
+        check(of_members(&[faulty(Leading), of_other, Err(NoPort)]), Level::Degraded);
     }
 }
 
 #[test]
 fn every_warning_degrades_the_ensemble() {
-    let leader = |warning| reported(Health { warnings: vec![warning], ..with(ServingState::Leading, State::Serving) });
+    let leader = |warning| reported(Health { warnings: vec![warning], ..with(Leading, State::Serving) });
     for warning in Warning::ALL {
-        let verdict =
-            of_members(&[leader(warning), serving(ServingState::Following), serving(ServingState::Following)]);
+        let verdict = of_members(&[leader(warning), serving(Following), serving(Following)]);
         assert_eq!(verdict.level, Level::Degraded);
         assert_eq!(verdict.reasons, [format!("server 1 reports that {}", warning.reason())]);
         assert_eq!(verdict.advice, [warning.remedy()]);
     }
-    let mut servers = servers(&[leader(Warning::FollowerLagging), serving(ServingState::Following)]);
-    servers[1].lag = Some(LAG_MAX + 1);
-    assert_eq!(Verdict::of(&servers, Some(&membership(2))).reasons, ["server 2 lags behind the leader"]);
+    let mut seen = seen(&[leader(Warning::FollowerLagging), serving(Following)]);
+    seen[1].lag = Some(LAG_MAX + 1);
+    assert_eq!(judge(Scope::Ensemble(Some(&membership(2))), &seen).reasons, ["server 2 lags behind the leader"]);
 }
 
 #[test]
 fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
     let waiting = |wait| {
-        let explanation = Some(Explanation { wait, reason: "it is odd".to_owned(), remedy: "Mend it.".to_owned() });
+        let (cause, reason, remedy) = (Cause::Unknown, "it is odd".to_owned(), "Mend it.".to_owned());
+        let explanation = Some(Explanation { wait, cause, reason, remedy });
         let diagnosis = Some(Diagnosis { trust: Trust::Recovering, waits_for: Vec::new(), explanation });
         reported(Health { diagnosis, ..Health::new(State::Electing) })
     };
-    let looking = reported(Health::new(State::Electing));
-    for [second, third] in [[looking, Finding::Down], [Finding::Down, Finding::Down]] {
+    for second in [looking(), Err(Refused)] {
         let text = |wait| {
-            let verdict = of_members(&[waiting(wait), second.clone(), third.clone()]);
-            format!("{} {}", verdict.headline(), verdict.advice.join(" "))
+            let verdict = of_members(&[waiting(wait), second.clone(), Err(Refused)]);
+            format!("{} {}", verdict.headline, verdict.advice.join(" "))
         };
         let decision = text(Wait::Decision);
         assert!(decision.contains("Server 1 reports that it is odd. Mend it."), "{decision}");
@@ -179,83 +357,57 @@ fn the_verdict_repeats_why_a_member_waits_unless_an_election_ends_the_wait() {
 
 #[test]
 fn a_members_own_remedy_is_given_only_if_the_others_confirm_its_view() {
-    use Finding::{Unknown, Unreachable};
-    let member = |id, health| reported(Health { id: Some(ServerId(id)), voters: Some(3), ..health });
-    let waiting = |id, wait, remedy: &str, warnings| {
-        let explanation = Some(Explanation { wait, reason: "it is odd".to_owned(), remedy: remedy.to_owned() });
-        let waits_for = (1..=3).filter(|other| *other != id).map(ServerId).collect();
-        let diagnosis = Some(Diagnosis { trust: Trust::Empty, waits_for, explanation });
-        member(id, Health { diagnosis, warnings, ..Health::new(State::Electing) })
-    };
-    let (leader, follower) = (
-        |state| member(2, with(ServingState::Leading, state)),
-        member(3, with(ServingState::Following, State::Serving)),
-    );
-    let electing = |id| waiting(id, Wait::Election, "Run recover.", Vec::new());
-    for (wait, own) in [(Wait::Election, "Run recover."), (Wait::Decision, START_OR_INITIALIZE)] {
-        for (others, expected, is_certain) in [
-            ([leader(State::Serving), follower.clone()], "The other members have a leader", true),
-            ([leader(State::MemoryFull), Unknown], "The other members have a leader", true),
-            ([Unknown, Unknown], "Change nothing", false),
+    let leader = |state| reported(with(Leading, state));
+    let electing = |id| reported(waiting(id, None, trusted(Trust::Complete)));
+    for first in [Trust::Complete, Trust::Empty].map(|trust| waiting(1, None, trusted(trust))) {
+        for ([second, third], expected, is_certain) in [
+            ([leader(State::Serving), serving(Following)], "The other members have a leader", true),
+            ([leader(State::MemoryFull), Err(NoPort)], "The other members have a leader", true),
+            ([Err(NoPort), Err(Silent)], "Change nothing", false),
             ([electing(2), electing(3)], "Enough voters are running", true),
-            ([Unreachable, Unreachable], own, true),
-            ([leader(State::LeaseOverdue), Unreachable], own, true),
+            ([Err(Refused), Err(Refused)], first.remedy().unwrap(), true),
+            ([leader(State::LeaseOverdue), Err(Refused)], first.remedy().unwrap(), true),
         ] {
-            let servers = servers(&[[waiting(1, wait, own, Vec::new())].as_slice(), &others].concat());
-            let verdict = Verdict::of(&servers, None);
-            assert!(
-                verdict.remedies[0].as_ref().unwrap().starts_with(expected) && verdict.is_certain == is_certain,
-                "{verdict:?}"
-            );
-            assert!(expected == own || !format!("{verdict:?}").contains(START_OR_INITIALIZE), "{verdict:?}");
+            let verdict = of_members(&[reported(first.clone()), second, third]);
+            let remedy = verdict.servers[0].remedy.as_ref().unwrap();
+            assert!(remedy.starts_with(expected) && verdict.is_certain == is_certain, "{verdict:?}");
         }
+        let full = reported(Health { warnings: vec![Warning::DiskFull], ..first });
+        let verdict = of_members(&[full, leader(State::Serving), serving(Following)]);
+        assert!(verdict.servers.iter().all(|server| server.remedy.is_none()), "{verdict:?}");
     }
-    let full = waiting(1, Wait::Election, "Run recover.", vec![Warning::DiskFull]);
-    assert_eq!(Verdict::of(&servers(&[full, leader(State::Serving), follower]), None).remedies, [None, None, None]);
 }
 
 #[test]
 fn the_guide_has_the_page_that_the_advice_names() {
-    let verdict = of_members(&[reported(Health::new(State::Electing)), Finding::Down, Finding::Down]);
+    let verdict = of_members(&[looking(), Err(Refused), Err(Refused)]);
     let title = verdict.advice.last().unwrap().split('"').nth(1).unwrap();
     assert!(include_str!("../../../guide/operate/lost-quorum.md").starts_with(&format!("# {title}\n")));
 }
 
 #[test]
 fn a_member_can_stop_only_if_a_quorum_is_known_to_remain() {
-    use Finding::{Unknown, Unreachable};
-    let leader = |synced| reported(Health { synced_voters: synced, ..with(ServingState::Leading, State::Serving) });
-    let warning =
-        |warning| reported(Health { warnings: vec![warning], ..with(ServingState::Following, State::Serving) });
-    let follower = || serving(ServingState::Following);
-    for (findings, expected) in [
-        (vec![leader(None), follower(), follower()], "yyy"),
-        (vec![leader(Some(3)), follower(), Unreachable], "nny"),
-        (vec![leader(None), follower(), Unknown], "??y"),
-        (vec![leader(Some(3)), Unknown, Unknown], "yyy"),
-        (vec![leader(None), warning(Warning::ListLong), warning(Warning::DiskFull)], "nny"),
-        (vec![leader(None), follower(), follower(), follower(), Unreachable], "yyyyy"),
-        (vec![leader(None), follower(), warning(Warning::DataDamaged)], "yyn"),
-        (vec![leader(Some(2)), follower(), serving(ServingState::Standalone)], "nny"),
-        (vec![leader(None), follower()], "nn"),
+    let warning = |warning| reported(Health { warnings: vec![warning], ..with(Following, State::Serving) });
+    let follower = || serving(Following);
+    for (answers, expected) in [
+        (vec![serving(Leading), follower(), follower()], "yyy"),
+        (vec![leader(3), follower(), Err(Refused)], "nny"),
+        (vec![leader(3), follower(), Err(Silent)], "??y"),
+        (vec![serving(Leading), follower(), Err(NoPort)], "??y"),
+        (vec![leader(3), Err(NoPort), Err(NoPort)], "yyy"),
+        (vec![serving(Leading), warning(Warning::ListLong), warning(Warning::DiskFull)], "nny"),
+        (vec![serving(Leading), follower(), follower(), follower(), Err(Refused)], "yyyyy"),
+        (vec![serving(Leading), follower(), warning(Warning::DataDamaged)], "yyn"),
+        (vec![leader(2), follower(), serving(Standalone)], "nny"),
+        (vec![serving(Leading), follower()], "nn"),
     ] {
-        let answer = |id| match CanStop::of(&servers(&findings), &membership(findings.len()), ServerId(id)) {
+        let answer = |id| match CanStop::of(&seen(&answers), &membership(answers.len()), ServerId(id)) {
             CanStop::Yes(_) => 'y',
             CanStop::No(_) => 'n',
             CanStop::Unknown(_) => '?',
         };
-        assert_eq!((1..=findings.len() as i64).map(answer).collect::<String>(), expected, "{findings:?}");
+        assert_eq!((1..=answers.len() as i64).map(answer).collect::<String>(), expected, "{answers:?}");
     }
-    let mut with_silent_address = servers(&[leader(Some(3)), follower(), Unknown]);
-    with_silent_address.push(Server { finding: Unreachable, ..Server::default() });
+    let with_silent_address = [seen(&[leader(3), follower(), Err(NoPort)]), named(&[Err(Silent)])].concat();
     assert!(matches!(CanStop::of(&with_silent_address, &membership(3), ServerId(2)), CanStop::Unknown(_)));
-}
-
-#[test]
-fn a_standalone_server_beside_members_is_told_to_stop() {
-    let standalone = reported(Health { voters: None, ..with(ServingState::Standalone, State::Serving) });
-    let findings = [standalone, serving(ServingState::Following), serving(ServingState::Leading)];
-    let remedies = Verdict::of(&servers(&findings), None).remedies;
-    assert!(matches!(&remedies[..], [Some(own), None, None] if own.contains("stop it now")), "{remedies:?}");
-    assert_eq!(Verdict::of(&servers(&findings[..1]), None).remedies, [None]);
 }

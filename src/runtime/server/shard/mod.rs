@@ -40,7 +40,7 @@ use zoo_core::tree::Version;
 use zoo_core::wire::acl::Id;
 
 use crate::admin::FourLetterCommand;
-use crate::admin::health::{Health, LimitStatus, State as HealthState};
+use crate::admin::health::{Health, LimitStatus, State as HealthState, Warning};
 use crate::admin::status::TRACE_MASK_DEFAULT;
 use crate::monitor::command_waiters::CommandWaiters;
 use crate::monitor::query::{Query, QueryResult};
@@ -101,6 +101,10 @@ pub(super) struct SharedState {
     /// Each shard's [`Shard::needs_every_batch`]. A shard sets it and then drains its inbox, while the replica sends a
     /// batch and then reads it. So the shard finds the batch, or is woken.
     pub(super) needs_every_batch: Vec<AtomicBool>,
+    /// `maxCnxns`. 0 means no limit.
+    pub(super) connections_max: u64,
+    /// The number of connections at which a client was rejected for lack of files, unless one was accepted since.
+    pub(super) files_full_at: AtomicU64,
     /// Open connections by client address.
     pub(super) per_address: PerAddress,
     /// The password attempts on the client ports and the admin port.
@@ -137,6 +141,7 @@ impl SharedState {
             by_shard: (0..shards).map(|_| AtomicU64::new(0)).collect(),
             needs_every_batch: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
+            files_full_at: AtomicU64::new(u64::MAX),
             ..Self::default()
         }
     }
@@ -145,6 +150,11 @@ impl SharedState {
     pub(super) fn report_memory(&self, usage: Usage) {
         self.listings.fit_into(usage);
         self.core.report_memory(usage.left(), usage.limit);
+    }
+
+    /// Whether the server has as many connections as `maxCnxns` allows.
+    pub(super) fn has_connections_max(&self) -> bool {
+        self.connections_max > 0 && self.connections() >= self.connections_max
     }
 
     /// The total number of connections on all shards.
@@ -157,7 +167,9 @@ impl SharedState {
         // Read the clock first, and only then check when the threads were last active. In the opposite order, a delay
         // between the two steps would count as inactivity. A healthy server could then look unresponsive.
         let now = clock::now();
-        let health = self.health_monitor.health(self.core.lease.until(), now);
+        let mut health = self.health_monitor.health(self.core.lease.until(), now);
+        let lacks_files = self.connections() >= self.files_full_at.load(Ordering::Relaxed);
+        health.warnings.extend((lacks_files || self.has_connections_max()).then_some(Warning::ConnectionsFull));
         let is_stopping = self.is_stopping.load(Ordering::Relaxed);
         let status = |Limit { client, requests, bytes }| LimitStatus {
             server: health.id,

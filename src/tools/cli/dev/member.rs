@@ -7,10 +7,11 @@ use std::time::Duration;
 use std::{env, io};
 
 use zoo_runtime::admin::health::Health;
-use zoo_runtime::client::{self, HostPort};
+use zoo_runtime::client::HostPort;
 use zoo_runtime::os::process::child::OwnedChild;
 
 use super::layout::Layout;
+use crate::http::ask::{self, Asker, Manner};
 
 /// How long a frozen member can delay one question.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,9 +43,8 @@ impl Member {
 
     /// `None` if the member does not respond.
     pub(super) fn health(&self) -> Option<Health> {
-        let request = format!("GET /health/ready HTTP/1.0\r\nHost: {}\r\n\r\n", self.admin);
-        let response = client::exchange(&self.admin, request.as_bytes(), None, RESPONSE_TIMEOUT).ok()?;
-        serde_json::from_str(response.split_once("\r\n\r\n")?.1).ok()
+        let asker = Asker { tls: None, timeout: RESPONSE_TIMEOUT, manner: Manner::Once };
+        Some(ask::runtime().ok()?.block_on(asker.ask_admin_port(&self.admin)).ok()?.health)
     }
 
     /// The end of the log, for an error message. The file may be gone when the user reads that message.

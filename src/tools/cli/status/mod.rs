@@ -10,12 +10,12 @@ use std::time::{Duration, Instant};
 use zoo_core::ids::ServerId;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::Level;
-use zoo_runtime::admin::verdict::{CanStop, Finding, Server, Verdict};
+use zoo_runtime::admin::verdict::{self, CanStop, Scope, Verdict};
 use zoo_runtime::client::HostPort;
 
 use super::args::StatusArgs;
 use super::failure::Failure;
-use super::survey::Survey;
+use super::survey::{Asked, Survey};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::columns::printable;
 use crate::common::connect::Credentials;
@@ -52,16 +52,12 @@ impl Outcome {
 
 pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
     let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, None, None);
-    let args = &mut args.clone();
-    if let Some(list) = args.list.take() {
-        args.survey.servers.server = Some(list);
-    }
     let own = args.config.as_deref().map(|file| own_port(args, file)).transpose().map_err(invalid)?;
     let (begun, mut shown) = (Instant::now(), String::new());
     loop {
         let survey = match own.clone() {
             Some((port, credentials)) => {
-                let mut survey = Survey::of(&[port], credentials, args.survey.timeout);
+                let mut survey = Survey::of(&[port], credentials, args.survey.timeout).map_err(invalid)?;
                 // The container's health check and zkServer.sh ask alone, and must depend only on the client port.
                 if !args.alone {
                     survey.find_admin_ports(0);
@@ -85,50 +81,31 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
 
 fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
-        let named = survey.answers.len();
+        let named = survey.asked.len();
         survey.complete();
-        if survey.answers.len() > named {
+        if survey.asked.len() > named {
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }
-        survey.doubt_silence();
-        if args.can_stop.is_none() {
-            survey.doubt_silent_voters();
-        }
-        // A member that could not be asked may be one of the named addresses that are down. Its row would only confuse.
-        let verdict = Verdict::of(&survey.servers(), None);
-        if args.can_stop.is_none() && verdict.level == Level::Unavailable && verdict.is_certain {
-            survey.answers.retain(|answer| answer.is_named || !answer.is_unknown());
-        }
     }
-    let servers = survey.servers();
-    let verdict = if args.alone { Verdict::of_only(&servers) } else { Verdict::of(&servers, None) };
-    let is_standalone =
-        servers.iter().any(|server| server.health().is_some_and(|it| it.role == Some(ServingState::Standalone)));
+    let seen = survey.seen();
+    let verdict =
+        verdict::judge(if args.alone { Scope::Alone } else { Scope::Ensemble(survey.membership.as_ref()) }, &seen);
+    let reports = || survey.asked.iter().filter_map(Asked::health);
+    let is_standalone = reports().any(|health| health.role == Some(ServingState::Standalone));
     let stop = |id: ServerId| match &survey.membership {
         Some(all) if !all.members.contains_key(&id) => Err(format!("--can-stop: the ensemble has no server {}", id.0)),
-        _ if servers.iter().all(|server| server.health().is_none()) => {
+        _ if reports().next().is_none() => {
             Ok((id, CanStop::Unknown("no server has answered; name all members with --server".to_owned())))
         }
         _ if verdict.level == Level::Unavailable && verdict.is_certain => {
             Ok((id, CanStop::No("clients cannot write even now".to_owned())))
         }
-        Some(membership) => Ok((id, CanStop::of(&for_stop(&survey), membership, id))),
+        Some(membership) => Ok((id, CanStop::of(&seen, membership, id))),
         None if is_standalone => Ok((id, CanStop::No("a standalone server has no replica".to_owned()))),
         None => Ok((id, CanStop::Unknown("the members could not be found; name an admin port".to_owned()))),
     };
     Ok(Outcome { stop: args.can_stop.map(ServerId).map(stop).transpose()?, survey, verdict })
-}
-
-/// The leader's word must not stand in for a named member that gave no report. Its certificate may have expired.
-fn for_stop(survey: &Survey) -> Vec<Server> {
-    let mut servers = survey.servers();
-    for (server, answer) in servers.iter_mut().zip(&survey.answers) {
-        if answer.is_named && answer.is_unknown() {
-            server.finding = Finding::Unreachable;
-        }
-    }
-    servers
 }
 
 fn own_port(args: &StatusArgs, file: &Path) -> Result<(HostPort, Credentials), String> {

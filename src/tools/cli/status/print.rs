@@ -5,30 +5,58 @@ use std::collections::BTreeMap;
 use serde_json::json;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::backup::BackupStatus;
-use zoo_runtime::admin::health::{Health, State};
-use zoo_runtime::admin::verdict::{CanStop, Verdict};
+use zoo_runtime::admin::health::{Health, Level, State};
+use zoo_runtime::admin::verdict::{CanStop, Finding, Standing, Verdict};
 
 use super::Outcome;
-use crate::cli::survey::Answer;
+use crate::cli::survey::Asked;
 use crate::common::columns::{aligned, printable};
 
 const HEADINGS: [&str; 10] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "QUOTA", "IO", "NOTE"];
 
-/// The remedy if a server gives no reason.
-const NO_REASON: &str = "Read the server's log. Apache's server gives the reason only there.";
+/// The advice for a verdict that is not certain.
+const ASK_MORE: &str = "The NOTE says why a server could not be asked. If a member is missing or has a wrong address, name all \
+    members with --server. To judge only the servers that you name, add --alone.";
+
+/// An address, and the verdict on it.
+struct Server<'a> {
+    asked: &'a Asked,
+    finding: &'a Finding,
+}
+
+impl Server<'_> {
+    fn health(&self) -> Option<&Health> {
+        self.asked.health().filter(|_| self.finding.standing == Standing::Reporting)
+    }
+
+    /// The name of its state, for scripts.
+    fn state(&self) -> &'static str {
+        let missing = if self.finding.standing == Standing::Down { "unreachable" } else { "unknown" };
+        self.health().map_or(missing, |health| health.state.name())
+    }
+}
+
+/// In an outage, a member that could not be asked may be one of the named addresses that are down. Its row would only confuse.
+fn servers(Outcome { survey, verdict, stop }: &Outcome) -> Vec<Server<'_>> {
+    let is_outage = stop.is_none() && verdict.level == Level::Unavailable && verdict.is_certain;
+    let has_anonymous = survey.asked.iter().any(|asked| asked.id.is_none());
+    let all = survey.asked.iter().zip(&verdict.servers).map(|(asked, finding)| Server { asked, finding });
+    all.filter(|it| it.asked.is_named || it.finding.standing != Standing::Unknown || !(is_outage && has_anonymous))
+        .collect()
+}
 
 /// One row for each server, then its details, the remedies and the verdict.
 pub(super) fn table(outcome: &Outcome) -> String {
-    let (answers, verdict) = (&outcome.survey.answers, &outcome.verdict);
-    let rows = std::iter::once(HEADINGS.map(str::to_owned)).chain(answers.iter().map(row));
+    let (servers, verdict) = (servers(outcome), &outcome.verdict);
+    let rows = std::iter::once(HEADINGS.map(str::to_owned)).chain(servers.iter().map(row));
     let mut lines = aligned(&rows.map(Vec::from).collect::<Vec<_>>());
-    let details = details(answers, verdict);
+    let details = details(&servers, verdict);
     if !details.is_empty() {
         lines.push(String::new());
         lines.extend(details);
     }
-    let advice = verdict.advice.iter().filter(|_| !verdict.is_certain).cloned();
-    lines.extend(remedies(answers, verdict).into_iter().chain(advice).flat_map(|remedy| [String::new(), remedy]));
+    let advice = (!verdict.is_certain).then(|| ASK_MORE.to_owned());
+    lines.extend(remedies(&servers).into_iter().chain(advice).flat_map(|remedy| [String::new(), remedy]));
     lines.extend(std::iter::once(String::new()).chain(conclusion(outcome)));
     printable(&lines)
 }
@@ -48,8 +76,8 @@ const fn name(verdict: &Verdict) -> &'static str {
 }
 
 /// One line for each server's view of the archive, a problem of its scrub, and each of its limits and nearly full znodes.
-fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
-    let reports = || answers.iter().filter_map(|answer| Some((&answer.address, answer.health()?)));
+fn details(servers: &[Server<'_>], verdict: &Verdict) -> Vec<String> {
+    let reports = || servers.iter().filter_map(|server| Some((&server.asked.address, server.health()?)));
     let backups = reports().filter_map(|(address, health)| {
         // Right after a start, the server has yet to read the archive.
         let is_news = |it: &BackupStatus| it.restorable.is_some() || it.is_late() || it.error.is_some() || it.gaps > 0;
@@ -70,39 +98,33 @@ fn details(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
 }
 
 /// One line for each remedy, with the servers to which it applies.
-fn remedies(answers: &[Answer], verdict: &Verdict) -> Vec<String> {
-    let mut servers = BTreeMap::<&str, Vec<String>>::new();
-    for (Answer { address, report, .. }, remedy) in answers.iter().zip(&verdict.remedies) {
-        let health = report.as_ref().ok().map(|(_, health)| health);
-        let remedy = remedy.as_deref().or_else(|| (health?.state == State::NotServing).then_some(NO_REASON));
-        let warnings = health.iter().flat_map(|health| &health.warnings);
-        let remedies = remedy.into_iter().chain(warnings.map(|warning| -> &str { warning.remedy() }));
-        for remedy in remedies {
-            servers.entry(remedy).or_default().push(address.to_string());
+fn remedies(servers: &[Server<'_>]) -> Vec<String> {
+    let mut addresses = BTreeMap::<&str, Vec<String>>::new();
+    for server in servers {
+        let warnings = server.health().into_iter().flat_map(|health| &health.warnings);
+        for remedy in server.finding.remedy.as_deref().into_iter().chain(warnings.map(|it| -> &str { it.remedy() })) {
+            addresses.entry(remedy).or_default().push(server.asked.address.to_string());
         }
     }
-    servers.iter().map(|(remedy, addresses)| format!("{}: {remedy}", addresses.join(", "))).collect()
+    addresses.iter().map(|(remedy, addresses)| format!("{}: {remedy}", addresses.join(", "))).collect()
 }
 
-fn row(answer: &Answer) -> [String; 10] {
+fn row(server: &Server<'_>) -> [String; 10] {
     fn cell(value: Option<impl ToString>) -> String {
         value.map_or_else(|| "-".to_owned(), |value| value.to_string())
     }
-    let health = answer.health();
-    let note = match &answer.report {
-        Ok((_, health)) => {
-            let reason = (!health.state.is_ready()).then(|| health.reason());
-            let warnings =
-                health.warnings.iter().map(|warning| warning.reason_when(health.has_expired_certificate).to_owned());
-            reason.map(str::to_owned).into_iter().chain(warnings).collect::<Vec<_>>().join("; ")
-        }
-        Err(miss) => miss.texts().1.to_owned(),
-    };
+    let health = server.health();
+    let problems = health.into_iter().flat_map(|health| {
+        let warnings =
+            health.warnings.iter().map(|warning| -> &str { warning.reason_when(health.has_expired_certificate) });
+        (!health.state.is_ready()).then(|| health.reason()).into_iter().chain(warnings)
+    });
+    let note = Vec::from_iter(problems.chain(server.finding.note.as_deref())).join("; ");
     [
-        answer.address.to_string(),
-        cell(answer.id.map(|id| id.0)),
+        server.asked.address.to_string(),
+        cell(server.asked.id.map(|id| id.0)),
         cell(health.and_then(|health| health.role).map(ServingState::name)),
-        answer.report.as_ref().map_or_else(|miss| miss.texts().0, |(_, health)| health.state.name()).to_owned(),
+        server.state().to_owned(),
         cell(health.and_then(|health| health.diagnosis.as_ref()).map(|diagnosis| diagnosis.trust.name())),
         cell(health.and_then(|health| health.zxid)),
         cell(health.and_then(|health| health.connections)),
@@ -114,24 +136,24 @@ fn row(answer: &Answer) -> [String; 10] {
 
 /// Formats the status as one JSON object. Each server's entry has the same keys as the `/health/ready` response, plus
 /// `address`. The members that the operator has not named are in `others`.
-pub(super) fn json(Outcome { survey, verdict, stop }: &Outcome) -> String {
-    let server = |(answer, remedy): (&Answer, &Option<String>)| {
-        let mut object =
-            answer.health().unwrap_or(&Health { id: answer.id, ..Health::new(State::NotServing) }).to_json();
-        if let Err(miss) = &answer.report {
+pub(super) fn json(outcome @ Outcome { survey, verdict, stop }: &Outcome) -> String {
+    let server = |server: &Server<'_>| {
+        let own = server.health().cloned().unwrap_or_else(|| Health::new(State::NotServing));
+        // Apache's client port may tell neither its id nor its voters.
+        let listed = survey.membership.as_ref().filter(|_| server.health().and(server.asked.id).is_some());
+        let voters = own.voters.or_else(|| Some(listed?.participants().count() as u64));
+        let mut object = Health { id: server.asked.id, voters, ..own }.to_json();
+        if let Some(note) = &server.finding.note {
             object["live"] = json!(false);
-            object["state"] = json!(miss.texts().0);
-            object["reason"] = json!(miss.texts().1);
+            object["state"] = json!(server.state());
+            object["reason"] = json!(note);
         }
-        object["remedy"] = json!(remedy);
-        object["address"] = json!(answer.address.to_string());
+        object["remedy"] = json!(server.finding.remedy);
+        object["address"] = json!(server.asked.address.to_string());
         object
     };
-    let servers = |is_named| {
-        Vec::from_iter(
-            survey.answers.iter().zip(&verdict.remedies).filter(|(answer, _)| answer.is_named == is_named).map(server),
-        )
-    };
+    let all = servers(outcome);
+    let servers = |is_named| Vec::from_iter(all.iter().filter(|it| it.asked.is_named == is_named).map(server));
     let can_stop = stop.as_ref().map(|(id, stop)| {
         let (answer, reason) = match stop {
             CanStop::Yes(why) => (Some(true), why),

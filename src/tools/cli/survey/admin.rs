@@ -6,17 +6,19 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use zoo_core::ids::ServerId;
+use zoo_runtime::admin::command::NOT_SERVING;
 use zoo_runtime::admin::health::{Health, State};
-use zoo_runtime::admin::verdict::Port;
+use zoo_runtime::admin::verdict::{Scope, judge};
 use zoo_runtime::client::HostPort;
 
-use super::ask::Server;
-use super::{Answer, Survey, SurveyArgs};
+use super::view::{NOT_CURRENT, Server};
+use super::{Asked, Survey, SurveyArgs};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::columns::printable;
 use crate::common::election;
 use crate::common::logging::{print_error, print_text};
+use crate::http::ask::{Call, Status};
 
 /// The advice if a member cannot be asked.
 pub(in crate::cli) const NAME_MEMBERS: &str = "name the running members with --server or ZOO_CONNECT. Name their admin ports if those are mapped, or differ in TLS";
@@ -28,6 +30,26 @@ pub(in crate::cli) struct Member {
     pub(in crate::cli) address: HostPort,
     pub(in crate::cli) health: Health,
     admin_port: HostPort,
+}
+
+/// Why a command has failed on one member.
+#[derive(Clone)]
+pub(in crate::cli) struct Rejection {
+    pub(in crate::cli) kind: Kind,
+    pub(in crate::cli) text: String,
+    /// The member's response, or null.
+    pub(in crate::cli) body: Value,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::cli) enum Kind {
+    /// The operator lacks the right to the command.
+    Denied,
+    /// Another program has responded, such as Apache's server, or an earlier release.
+    NoSuchCommand,
+    /// The member has no leader.
+    NotServing,
+    Other,
 }
 
 /// The members of an ensemble, and the operator's credentials.
@@ -50,19 +72,18 @@ impl Members {
         let authorization = survey.credentials.authorization(needs_identity).map_err(invalid)?;
         survey.complete();
         let (mut reached, mut missing) = (Vec::<Member>::new(), Vec::new());
-        for Answer { address, id, report, admin, .. } in survey.answers.clone() {
-            match (report, admin.unwrap_or_else(|| Ok(address.clone()))) {
-                (Ok((Port::Admin, health)), Ok(admin_port)) => {
+        let verdict = judge(Scope::Ensemble(survey.membership.as_ref()), &survey.seen());
+        for (asked, finding) in survey.asked.iter().zip(verdict.servers) {
+            let Asked { address, id, admin, .. } = asked.clone();
+            match (finding.note, asked.health().zip(asked.admin_port().cloned())) {
+                (None, Some((health, admin_port))) => {
                     // Two names of one member must not double its load.
-                    if !reached
-                        .iter()
-                        .any(|member| member.admin_port == admin_port || id.is_some() && member.health.id == id)
-                    {
-                        reached.push(Member { address, health, admin_port });
+                    let is_same = |it: &Member| it.admin_port == admin_port || id.is_some() && it.health.id == id;
+                    if !reached.iter().any(is_same) {
+                        reached.push(Member { address, health: Health { id, ..health.clone() }, admin_port });
                     }
                 }
-                (Ok(_), port) => missing.push((address, port.err().unwrap_or_default())),
-                (Err(miss), _) => missing.push((address, miss.texts().1.to_owned())),
+                (note, _) => missing.push((address, note.or_else(|| admin?.err()).unwrap_or_default())),
             }
         }
         if let Some(member) = reached.iter().find(|member| survey.membership.is_none() && member.health.id.is_some()) {
@@ -96,7 +117,7 @@ impl Members {
 
     /// Whether the member with this id was asked in vain.
     pub(in crate::cli) fn is_silent(&self, id: ServerId) -> bool {
-        self.survey.answers.iter().any(|answer| answer.id == Some(id) && answer.report.is_err())
+        self.survey.asked.iter().any(|asked| asked.id == Some(id) && asked.answer.is_err())
     }
 
     /// Whether the ensemble's list of members is known.
@@ -106,26 +127,27 @@ impl Members {
 
     /// The address that was tried for the member with this id.
     pub(in crate::cli) fn address_of(&self, id: ServerId) -> Option<&HostPort> {
-        self.survey.answers.iter().find(|answer| answer.id == Some(id)).map(|answer| &answer.address)
+        self.survey.asked.iter().find(|asked| asked.id == Some(id)).map(|asked| &asked.address)
     }
 
     /// Asks a member for its health again.
     pub(in crate::cli) fn health(&self, member: &Member) -> Option<Health> {
-        self.survey.in_parallel(std::iter::once((&member.admin_port, Server::ask_admin_port))).pop()?.ok()
+        let Server { address, asker, .. } = self.survey.server(&member.admin_port);
+        let job = async move { asker.ask_admin_port(&address).await };
+        Some(self.survey.in_parallel(self.survey.timeout, std::iter::once(job)).pop()?.flatten().ok()?.health)
     }
 
     /// Fails with advice if any of these members has responded that the operator lacks the right to a command.
     pub(in crate::cli) fn check_rights(
         &self,
         asked: &[Member],
-        responses: &[Result<Value, String>],
+        responses: &[Result<Value, Rejection>],
     ) -> Result<(), Failure> {
         let problems = asked.iter().zip(responses).filter_map(|(member, own)| Some((member, own.as_ref().err()?)));
-        let denials: Vec<_> = problems.filter(|(_, problem)| problem.starts_with("Not auth")).collect();
+        let denials: Vec<_> = problems.filter(|(_, problem)| problem.kind == Kind::Denied).collect();
         let Some(&(member, problem)) = denials.first() else { return Ok(()) };
-        // Each denial ends with the entry that its member would accept. The members may see different addresses of this machine.
-        let entries =
-            denials.iter().filter_map(|(_, own)| own.rsplit(' ').next()).filter(|entry| entry.ends_with(":cdrwa"));
+        // A denial may have the entry that its member would accept. The members may see different addresses of this machine.
+        let entries = denials.iter().filter_map(|(_, own)| own.body["entry"].as_str());
         let entries = Vec::from_iter(entries.collect::<BTreeSet<_>>()).join(",");
         let advice = if entries.is_empty() || self.authorization.as_deref() != Some("ip") {
             "check the credentials. They must be the super user's, or have all permissions in the ACL of / if \
@@ -138,7 +160,7 @@ impl Members {
                 self.client_port(member).map_or_else(|| "HOST:CLIENT_PORT".to_owned(), |port| port.to_string())
             )
         };
-        let problem = format!("nothing was changed: {}", problem.split(": log in").next().unwrap_or_default());
+        let problem = format!("nothing was changed: {}", problem.text.split(": log in").next().unwrap_or_default());
         Err(failure(EXIT_FAILED, &problem, Some(&member.address), &advice))
     }
 
@@ -156,22 +178,34 @@ impl Members {
         members: &[Member],
         command: &str,
         body: Option<&Value>,
-    ) -> Vec<Result<Value, String>> {
-        self.call(members, command, body, self.survey.timeout).into_iter().map(|response| success(response?)).collect()
+    ) -> Vec<Result<Value, Rejection>> {
+        self.run_for(members, command, body, self.survey.timeout)
     }
 
-    /// Like [`Self::run`], with its own `timeout`. A response may have an `error`.
-    pub(in crate::cli) fn call(
+    /// Like [`Self::run`], with its own `timeout`.
+    pub(in crate::cli) fn run_for(
         &self,
         members: &[Member],
         command: &str,
         body: Option<&Value>,
         timeout: Duration,
-    ) -> Vec<Result<Value, String>> {
-        let (path, body) = (format!("/commands/{command}"), body.map(Value::to_string));
-        let authorization = self.authorization.clone();
-        let job = move |server: &Server| Ok(server.http(&path, authorization.as_deref(), body.as_deref())?);
-        self.survey.in_parallel_for(timeout, members.iter().map(|member| (&member.admin_port, job.clone())))
+    ) -> Vec<Result<Value, Rejection>> {
+        let call = Call {
+            path: format!("/commands/{command}"),
+            authorization: self.authorization.clone(),
+            body: body.cloned(),
+        };
+        let job = |member: &Member| {
+            let credentials = self.survey.credentials.clone();
+            let (server, call) = (Server::new(member.admin_port.clone(), credentials, timeout), call.clone());
+            async move { server.asker.call(&server.address, &call).await }
+        };
+        let responses = self.survey.in_parallel(timeout, members.iter().map(job)).into_iter();
+        let results = responses.map(|response| match response.flatten() {
+            Ok((status, body)) => success(status, serde_json::from_slice(&body).unwrap_or_default()),
+            Err(miss) => Err(Rejection { kind: Kind::Other, text: miss.to_string(), body: Value::Null }),
+        });
+        results.collect()
     }
 
     /// Makes a change on the members in `changing`, and prints what has happened. `result` says what each of them has
@@ -187,7 +221,7 @@ impl Members {
         for (member, response) in changing.iter().zip(self.run(changing, command, Some(body))) {
             match response {
                 Ok(_) => changed.push(member),
-                Err(problem) => self.missing.push((member.address.clone(), problem)),
+                Err(problem) => self.missing.push((member.address.clone(), problem.text)),
             }
         }
         if let Some(mut object) = json {
@@ -204,21 +238,18 @@ impl Members {
     }
 }
 
-/// The response to an admin command, unless it has an error.
-pub(in crate::cli) fn success(response: Value) -> Result<Value, String> {
-    match response["error"].as_str() {
-        _ if lacks_command(&response) => Err("this is not a current zoo-server".to_owned()),
-        Some(error) => Err(error.to_owned()),
-        None => Ok(response),
-    }
-}
-
-/// Whether the response comes from another program, such as Apache's server, or from an earlier release.
-pub(in crate::cli) fn lacks_command(response: &Value) -> bool {
-    match response["error"].as_str() {
-        Some(error) => error.starts_with("Unknown command"),
-        None => !response["command"].is_string(),
-    }
+/// The response to an admin command, unless it has an error. Apache's server gives two errors the status 200, so only its
+/// texts tell them apart.
+fn success(status: Status, body: Value) -> Result<Value, Rejection> {
+    let (kind, text) = match body["error"].as_str() {
+        None if body["command"].is_string() => return Ok(body),
+        None => (Kind::NoSuchCommand, NOT_CURRENT),
+        Some(error) if error.starts_with("Unknown command") => (Kind::NoSuchCommand, NOT_CURRENT),
+        Some(NOT_SERVING) => (Kind::NotServing, NOT_SERVING),
+        Some(error) if [Status::UNAUTHORIZED, Status::FORBIDDEN].contains(&status) => (Kind::Denied, error),
+        Some(error) => (Kind::Other, error),
+    };
+    Err(Rejection { kind, text: text.to_owned(), body })
 }
 
 /// The members that could not be asked, for `--json`.

@@ -77,12 +77,7 @@ pub(super) async fn authorize(
             let advice = "Not authorized: log in as the super user, or see admin.clientControl.enabled";
             return Err(Refusal::Other(StatusCode::FORBIDDEN, advice.to_owned()));
         } else if is_control {
-            let advice = format!(
-                "Not authorized: log in as the super user, or give your identity its own entry with all permissions in the \
-                 ACL of /, such as ip:{}:cdrwa",
-                peer.address.ip().to_canonical()
-            );
-            return Err(Refusal::Other(StatusCode::FORBIDDEN, advice));
+            return Err(Refusal::NoEntry(peer.address.ip().to_canonical()));
         }
     }
     result.map(|()| audit)

@@ -1,9 +1,12 @@
 //! The HTTP responses of the admin commands.
 
+use std::net::IpAddr;
+
 use bytes::Bytes;
 use hyper::header::RETRY_AFTER;
 use hyper::{Method, StatusCode};
 use serde::de::DeserializeOwned;
+use serde_json::json;
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::command::{self, Command, NOT_SERVING};
 use zoo_runtime::monitor::Inspection;
@@ -40,6 +43,8 @@ pub(super) enum Refusal {
     /// the user's IP address, so the server does not trust that address.
     UnknownHost,
     NotAuthorized,
+    /// The ACL of `/` has no entry for the user, who has this address.
+    NoEntry(IpAddr),
     /// Any other reason, with its text.
     Other(StatusCode, String),
 }
@@ -53,6 +58,15 @@ impl Refusal {
     pub(super) fn response(self, name: &str) -> Response {
         let (status, error) = match &self {
             Self::Other(status, error) => (*status, error.as_str()),
+            Self::NoEntry(address) => {
+                let entry = format!("ip:{address}:cdrwa");
+                let error = format!(
+                    "Not authorized: log in as the super user, or give your identity its own entry with all permissions in \
+                     the ACL of /, such as {entry}"
+                );
+                let body = json!({ "command": name, "error": error, "entry": entry });
+                return whole(StatusCode::FORBIDDEN, JSON, body.to_string());
+            }
             Self::NotServing => (StatusCode::OK, NOT_SERVING),
             Self::CannotTransfer => (StatusCode::SERVICE_UNAVAILABLE, NOT_SERVING),
             Self::Unresponsive => (StatusCode::SERVICE_UNAVAILABLE, "The server is overloaded or stuck"),

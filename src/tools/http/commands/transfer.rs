@@ -3,14 +3,15 @@
 
 use hyper::StatusCode;
 use serde::Deserialize;
+use serde_json::json;
 use zoo_runtime::admin::FourLetterCommand;
 use zoo_runtime::admin::command::Command;
 use zoo_runtime::fields;
 
 use super::access;
-use super::reply::{self, Refusal};
+use super::reply;
 use crate::http::context::Context;
-use crate::http::exchange::{Peer, Request};
+use crate::http::exchange::{Peer, Request, json_text};
 
 /// The body of the request.
 #[derive(Deserialize)]
@@ -31,7 +32,10 @@ pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> rep
     let refused = context.inspect(command, |inspection| inspection.status.transfer_refused).await;
     audit.finished(matches!(refused, Ok(None)));
     match refused? {
-        Some(why) => Err(Refusal::Other(StatusCode::CONFLICT, why.to_string())),
+        Some(why) => {
+            let body = json!({ "command": Command::Transfer.name(), "error": why.to_string(), "reason": why });
+            Ok(json_text(StatusCode::CONFLICT, &body.to_string()))
+        }
         None => Ok(reply::ok(Command::Transfer.success(fields!["lead" => lead]))),
     }
 }

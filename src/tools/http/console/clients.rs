@@ -22,8 +22,7 @@ use zoo_runtime::server::inspector::Unavailable;
 
 use super::others::ask_others;
 use super::paging::{Paging, shortened};
-use super::reply::{Reply, ok};
-use crate::http::console_state::report::parse_hex;
+use super::reply::{Reply, ok, parse_hex};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
 use crate::http::failure::Failure;

@@ -19,9 +19,8 @@ use zoo_core::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetA
 use zoo_core::wire::stat::Stat;
 
 use super::removal;
-use super::reply::{Form, Reply, ok, read_form, valid_path};
+use super::reply::{Form, Reply, ok, parse_hex, read_form, valid_path};
 use super::session::{self, Session, outcome_unknown};
-use crate::http::console_state::report::parse_hex;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
 use crate::http::failure::Failure;

@@ -1,56 +1,121 @@
-//! Decides which state the web console shows for each member of the ensemble.
-//!
-//! There are four sources of evidence. From most to least trusted, they are the member's own report, the leader's list
-//! of learners, this server's election connections, and a failed connection to one of the member's ports. A member
-//! without any evidence is shown as unknown, not as down.
+//! Collects what this server has seen of each member, and formats the verdict on it for the page.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 use zoo_core::ids::{ServerId, Zxid};
-use zoo_core::quorum::{Member, Membership};
+use zoo_core::quorum::{HostPort, Member, Membership};
 use zoo_core::replica::message::ServingState;
 use zoo_runtime::admin::health::{Health, Level, State};
-use zoo_runtime::admin::verdict::{Finding, Port, Server};
+use zoo_runtime::admin::verdict::{Finding, Miss, Port, Report, Scope, Seen, Standing, judge, sentence};
+use zoo_runtime::admin::wire;
 
-use super::Endpoint;
-use crate::http::console_state::peers::{ProbeOutcome, Probed};
-use crate::http::console_state::probe::ProbeError;
-use crate::http::console_state::report::{Learner, Presence, Report};
+use crate::http::console_state::peers::Probed;
 
 /// What this server knows about the ensemble.
 pub(super) struct Evidence<'a> {
     pub(super) membership: &'a Membership,
     pub(super) own_id: ServerId,
     pub(super) own: &'a Report,
-    /// The leader that this server follows.
-    pub(super) leader: Option<ServerId>,
     /// The servers with an open election connection to this one.
     pub(super) contacts: &'a [ServerId],
     pub(super) probed: &'a BTreeMap<ServerId, Probed>,
 }
 
 /// One member as the page shows it.
-#[derive(Clone, Debug, Default)]
 pub(super) struct MemberState {
-    pub(super) id: i64,
-    pub(super) host: String,
-    pub(super) is_self: bool,
-    pub(super) is_voter: bool,
-    /// Whether the member's process is known to be running.
-    pub(super) is_running: bool,
-    /// The member's own report. If it sent none, only the role is filled in.
-    pub(super) report: Report,
-    /// A lower bound on how many transactions this member lags behind the leader.
-    pub(super) lag: Option<u64>,
-    /// A sentence for the viewer that says how the console learned this member's role.
-    pub(super) source: String,
-    /// The address of this member's web console.
-    pub(super) console: Option<String>,
+    seen: Seen,
+    host: String,
+    is_self: bool,
+    /// Where it was asked.
+    address: Option<HostPort>,
+}
+
+impl MemberState {
+    /// This server.
+    pub(super) fn own(host: String, report: Report) -> Self {
+        let (name, id, answer) = ("this server".to_owned(), report.health.id, Ok(Box::new(report)));
+        let seen = Seen { name, id, is_named: true, answer, is_in_contact: true, lag: None };
+        Self { seen, host, is_self: true, address: None }
+    }
+
+    fn to_json(&self, finding: &Finding, membership: Option<&Membership>) -> Value {
+        let own = self.seen.report().filter(|_| finding.standing == Standing::Reporting);
+        let role = match finding.standing {
+            Standing::Vouched(role) => role.name(),
+            Standing::Joining => "syncing",
+            Standing::Disconnected | Standing::Misplaced => "disconnected",
+            Standing::Down if self.seen.answer.as_ref().is_err_and(Miss::is_silence) => "unresponsive",
+            Standing::Down => "down",
+            Standing::Reporting | Standing::Unknown => "unknown",
+        };
+        let at = |port| self.address.as_ref().filter(|_| own.is_some_and(|report| report.port == port));
+        json!({
+            // Send the id as a string, because it can be too large for a JavaScript number.
+            "id": self.seen.id.unwrap_or_default().0.to_string(),
+            "host": self.host,
+            "isSelf": self.is_self,
+            "isVoter": membership.zip(self.seen.id).is_some_and(|(all, id)| all.is_participant(id)),
+            "level": style(finding.level),
+            "report": own.map_or_else(|| json!({ "role": role }), report_json),
+            "lag": self.seen.lag,
+            "source": match at(Port::Client) {
+                Some(address) => format!("Reported by its client port {address}."),
+                None => self.source(finding, membership),
+            },
+            "console": at(Port::Admin).map(|address| format!("http://{address}/")),
+        })
+    }
+
+    /// Tells the viewer how the console has learned about a member that gave no report.
+    fn source(&self, finding: &Finding, membership: Option<&Membership>) -> String {
+        let is_listed = membership.zip(self.seen.id).is_none_or(|(all, id)| all.members.contains_key(&id));
+        let Some(note) = &finding.note else {
+            return if is_listed { "" } else { "This server is not in the configuration." }.to_owned();
+        };
+        let place = self.address.as_ref().map(|address| format!("asked at {address}: ")).unwrap_or_default();
+        let word = match finding.standing {
+            Standing::Vouched(_) | Standing::Joining => " The other members tell its role.",
+            Standing::Disconnected => " The leader has no connection to it.",
+            _ if self.seen.is_in_contact => " It has an election connection to this server.",
+            _ => "",
+        };
+        sentence(&format!("{place}{note}")) + word
+    }
+}
+
+/// The verdict, and the members.
+pub(super) fn to_json(members: &[MemberState], membership: Option<&Membership>) -> (Value, Value) {
+    let seen = Vec::from_iter(members.iter().map(|member| member.seen.clone()));
+    let mut verdict = judge(Scope::Ensemble(membership), &seen);
+    if !verdict.is_certain {
+        let advice = "Open the other members' consoles, or set admin.console.members to tell this server where to ask.";
+        verdict.advice.push(advice.to_owned());
+    }
+    let summary = json!({
+        "level": style(verdict.is_certain.then_some(verdict.level)),
+        "title": verdict.title,
+        "headline": verdict.headline,
+        "detail": verdict.detail,
+        "advice": verdict.advice,
+    });
+    (summary, members.iter().zip(&verdict.servers).map(|(it, finding)| it.to_json(finding, membership)).collect())
+}
+
+/// The body of the health probes, with the page's name for the role, and the details.
+pub(super) fn report_json(Report { health, details, .. }: &Report) -> Value {
+    let mut object = wire::merged(health.to_json(), details);
+    object["role"] = json!(match health {
+        Health { role: Some(role), .. } => role.name(),
+        Health { state: State::Synchronizing, .. } => "syncing",
+        Health { state: State::ReadOnly, .. } => ServingState::ReadOnly.name(),
+        _ => ServingState::Looking.name(),
+    });
+    object
 }
 
 /// The page's name for the color of a level. `None` stands for a level that is not known for certain.
-pub(super) const fn style(level: Option<Level>) -> &'static str {
+const fn style(level: Option<Level>) -> &'static str {
     match level {
         Some(Level::Healthy) => "healthy",
         Some(Level::Degraded) => "degraded",
@@ -59,59 +124,12 @@ pub(super) const fn style(level: Option<Level>) -> &'static str {
     }
 }
 
-impl MemberState {
-    /// The member as the verdict needs it.
-    pub(super) fn to_server(&self) -> Server {
-        let port = if self.is_self || self.console.is_some() { Port::Admin } else { Port::Client };
-        let finding = match (self.report.health.clone(), self.report.role) {
-            // `srvr` gives no reason, but the leader has told that the member is synchronizing.
-            (Some(health @ Health { state: State::NotServing, .. }), Presence::Syncing) => {
-                Finding::Reported(port, Health { state: State::Synchronizing, ..health }.into())
-            }
-            (Some(health), _) => Finding::Reported(port, health.into()),
-            (None, Presence::As(role)) if !role.is_leaderless() => Finding::Inferred(State::Serving),
-            (None, Presence::Syncing) => Finding::Inferred(State::Synchronizing),
-            (None, Presence::As(_) | Presence::Disconnected) => Finding::Inferred(State::NotServing),
-            (None, Presence::Unresponsive) => Finding::Silent,
-            (None, Presence::Down) => Finding::Down,
-            (None, Presence::Unknown) => Finding::Unknown,
-        };
-        Server {
-            name: if self.is_self { "this server".to_owned() } else { format!("server {}", self.id) },
-            finding,
-            id: Some(ServerId(self.id)),
-            host: self.host.clone(),
-            is_voter: self.is_voter,
-            is_running: self.is_running,
-            lag: self.lag,
-        }
-    }
-
-    pub(super) fn to_json(&self) -> Value {
-        json!({
-            // Send the id as a string, because it can be too large for a JavaScript number.
-            "id": self.id.to_string(),
-            "host": self.host,
-            "isSelf": self.is_self,
-            "isVoter": self.is_voter,
-            "level": style(self.to_server().level()),
-            "report": self.report.to_json(),
-            "lag": self.lag,
-            "source": self.source,
-            "console": self.console,
-        })
-    }
-}
-
 impl Evidence<'_> {
-    /// Returns the state of every member of the configuration. This server is always included, even if the
-    /// configuration does not list it.
+    /// Every member of the configuration, and this server even if the configuration does not list it.
     pub(super) fn members(&self) -> Vec<MemberState> {
         let mut all: Vec<_> = self.membership.members.values().map(|member| self.state_of(member)).collect();
         if !all.iter().any(|member| member.is_self) {
-            let (report, source) = (self.own.clone(), "This server is not in the configuration.".to_owned());
-            let own = MemberState { id: self.own_id.0, is_self: true, is_running: true, ..MemberState::default() };
-            all.push(MemberState { report, source, ..own });
+            all.push(MemberState::own(String::new(), self.own.clone()));
         }
         all
     }
@@ -119,98 +137,44 @@ impl Evidence<'_> {
     /// The newest transaction that is known to be committed.
     pub(super) fn committed(&self) -> Zxid {
         let reports = [Some(self.own), self.leader_report()].into_iter().flatten();
-        reports.filter_map(Report::zxid).max().unwrap_or(Zxid::ZERO)
-    }
-
-    fn report_of(&self, id: ServerId) -> Option<&Report> {
-        match self.probed.get(&id).map(|probed| &probed.outcome) {
-            _ if id == self.own_id => Some(self.own),
-            Some(ProbeOutcome::Answered(report, _)) => Some(report),
-            _ => None,
-        }
+        reports.filter_map(|report| report.health.zxid).max().unwrap_or(Zxid::ZERO)
     }
 
     fn leader_report(&self) -> Option<&Report> {
-        let ids = self.leader.into_iter().chain(self.membership.members.keys().copied());
-        ids.filter_map(|id| self.report_of(id)).find(|report| report.role == Presence::As(ServingState::Leading))
-    }
-
-    fn learners(&self) -> Option<&[Learner]> {
-        self.leader_report()?.learners.as_deref()
+        let others = self.probed.values().filter_map(|probed| probed.answer.as_deref().ok());
+        let leaders = others.chain([self.own]).filter(|report| report.health.role == Some(ServingState::Leading));
+        leaders.max_by_key(|report| report.health.zxid)
     }
 
     fn state_of(&self, member: &Member) -> MemberState {
         let (id, probed) = (member.id, self.probed.get(&member.id));
-        let learner = self.learners().and_then(|all| all.iter().find(|learner| learner.id == id));
-        let mut state = MemberState {
-            id: id.0,
-            host: member.addresses.first().map(|address| address.quorum.host.clone()).unwrap_or_default(),
-            is_self: id == self.own_id,
-            is_voter: member.is_participant(),
-            is_running: true,
-            lag: learner.and_then(|learner| learner.lag),
-            ..MemberState::default()
+        let host = member.addresses.first().map(|address| address.quorum.host.clone()).unwrap_or_default();
+        let mut state = if id == self.own_id {
+            MemberState::own(host, self.own.clone())
+        } else {
+            let seen = Seen {
+                name: format!("server {}", id.0),
+                id: Some(id),
+                is_named: false,
+                answer: probed.map_or(Err(Miss::Pending), |probed| probed.answer.clone()),
+                is_in_contact: self.contacts.contains(&id),
+                lag: None,
+            };
+            MemberState { seen, host, is_self: false, address: probed.and_then(|probed| probed.address.clone()) }
         };
-        let committed = match probed {
-            _ if state.is_self => {
-                state.report = self.own.clone();
-                self.committed()
-            }
-            Some(Probed { outcome: ProbeOutcome::Answered(report, endpoint), committed }) => {
-                state.report = (**report).clone();
-                match endpoint {
-                    Endpoint::Client(address) => state.source = format!("Reported by srvr on {address}."),
-                    Endpoint::Admin(address) => state.console = Some(format!("http://{address}/")),
-                }
-                *committed
-            }
-            _ => {
-                self.infer(&mut state, probed.map(|probed| &probed.outcome), learner);
-                return state;
-            }
-        };
-        if state.report.role == Presence::As(ServingState::Looking) && learner.is_some() {
-            state.report.role = Presence::Syncing;
-        }
-        if matches!(state.report.role, Presence::As(ServingState::Following) | Presence::As(ServingState::Observing)) {
-            // The lag is `committed` minus the member's zxid. `committed` was read before the member reported its zxid.
-            // A write in between can only raise the member's zxid, so it cannot inflate the lag.
-            let zxid = state.report.zxid().filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO);
-            let behind = zxid.map(|zxid| u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0));
-            state.lag = state.lag.or(behind);
-        }
+        state.seen.lag = self.lag_of(&state.seen, probed.map_or_else(|| self.committed(), |probed| probed.committed));
         state
     }
 
-    /// Derives the state of a member that gave no report.
-    fn infer(&self, state: &mut MemberState, outcome: Option<&ProbeOutcome>, learner: Option<&Learner>) {
-        let id = ServerId(state.id);
-        let has_contact = self.contacts.contains(&id);
-        state.is_running = has_contact || learner.is_some() || matches!(outcome, Some(ProbeOutcome::Listens(_)));
-        (state.report.role, state.source) = match (outcome, learner) {
-            (_, Some(learner)) => (learner.role, "Reported by the leader.".to_owned()),
-            _ if self.leader == Some(id) && self.own.role.is_in_service() => {
-                state.is_running = true;
-                (Presence::As(ServingState::Leading), "This server follows it.".to_owned())
-            }
-            (Some(ProbeOutcome::Missed(ProbeError::Silent, address)), _) => {
-                state.is_running = false;
-                (Presence::Unresponsive, format!("{address} accepts connections but does not answer."))
-            }
-            (Some(ProbeOutcome::Missed(ProbeError::Refused, address)), _) if !has_contact => {
-                (Presence::Down, format!("Its election port {address} is closed. The process is probably not running."))
-            }
-            (Some(ProbeOutcome::Missed(_, address)), _) if !has_contact => (
-                Presence::Down,
-                format!("Its election port {address} cannot be reached. The host or the network may be down."),
-            ),
-            _ if self.learners().is_some() => {
-                (Presence::Disconnected, "The leader has no connection to it.".to_owned())
-            }
-            _ if state.is_running => {
-                (Presence::Unknown, "It is running, but this server cannot ask for its role.".to_owned())
-            }
-            _ => (Presence::Unknown, "This server cannot ask for its status.".to_owned()),
-        };
+    /// `committed` was read before the member reported its zxid. A write in between can only raise that zxid, so it cannot
+    /// inflate the lag.
+    fn lag_of(&self, seen: &Seen, committed: Zxid) -> Option<u64> {
+        let mut learners = self.leader_report().into_iter().flat_map(|it| it.details.learners.iter().flatten());
+        learners.find(|learner| Some(learner.id) == seen.id).and_then(|learner| learner.lag).or_else(|| {
+            let health = &seen.report()?.health;
+            health.role.filter(|role| matches!(role, ServingState::Following | ServingState::Observing))?;
+            let zxid = health.zxid.filter(|zxid| zxid.epoch() >= committed.epoch() && committed != Zxid::ZERO)?;
+            Some(u64::try_from(committed.0.saturating_sub(zxid.0)).unwrap_or(0))
+        })
     }
 }

@@ -44,7 +44,6 @@ use super::failure::Failure;
 
 pub(super) use self::others::others;
 pub(super) use self::sampler::keep_sampling;
-pub(crate) use super::console_state::peers::{OwnPorts, Target};
 pub use super::options::console::{Endpoint, Options, Policy};
 
 /// Whether [`respond`] handles this path.

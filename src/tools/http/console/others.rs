@@ -5,13 +5,10 @@ use zoo_core::ids::ServerId;
 use zoo_runtime::admin::top::Top;
 use zoo_runtime::server::inspector::Unavailable;
 
-use super::Endpoint;
+use crate::http::ask::Call;
 use crate::http::console_state::lock;
-use crate::http::console_state::peers::ProbeOutcome;
-use crate::http::console_state::probe;
+use crate::http::console_state::peers::admin_asker;
 use crate::http::context::Context;
-
-const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// The load of the members whose admin ports have answered the console's probes, and the ids of the others. A member shows
 /// what this server may see there. The caller must restrict that to what its own user may see.
@@ -32,17 +29,15 @@ pub(super) async fn ask_others<T>(
     let mut missing: Vec<_> = members.copied().filter(|id| *id != sample.summary.id).collect();
     let mut requests = JoinSet::new();
     for (id, probed) in probed.into_iter().filter(|(id, _)| missing.contains(id)) {
-        if let ProbeOutcome::Answered(_, Endpoint::Admin(address)) = probed.outcome {
-            let (path, tls) = (path.clone(), probe::admin_tls(&context.options));
-            requests.spawn(async move {
-                Some((id, probe::get(&address, tls.as_ref(), &path, RESPONSE_BYTES_MAX).await.ok()?))
-            });
+        if let Some(address) = probed.admin_port().cloned() {
+            let (call, asker) = (Call { path: path.clone(), ..Call::default() }, admin_asker(&context.options));
+            requests.spawn(async move { Some((id, asker.call(&address, &call).await.ok()?.1)) });
         }
     }
     // The task holds the turn, so a client cannot start more requests by disconnecting.
     let all = tokio::spawn(async { (requests.join_all().await, turn).0 }).await.map_err(|_| Unavailable::Failed)?;
     let (ids, answers): (Vec<_>, _) =
-        all.into_iter().flatten().filter_map(|(id, text)| Some((id, parse(id, &text)?))).unzip();
+        all.into_iter().flatten().filter_map(|(id, text)| Some((id, parse(id, str::from_utf8(&text).ok()?)?))).unzip();
     missing.retain(|id| !ids.contains(id));
     Ok((answers, missing))
 }

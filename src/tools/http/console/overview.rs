@@ -8,19 +8,18 @@ use serde_json::{Value, json};
 use tokio::time::timeout;
 use zoo_core::quorum::{Member, Membership};
 use zoo_core::replica::message::{EnsembleReport, LearnerReport, ServingState};
-use zoo_runtime::admin::verdict::Verdict;
+use zoo_runtime::admin::verdict::{Details, Learner, LearnerRole, Port, Report};
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::monitor::ServerSummary;
 use zoo_runtime::os::clock;
 
-use super::ensemble::{Evidence, MemberState, style};
+use super::ensemble::{Evidence, MemberState, report_json, to_json};
 use super::reply::{Reply, ok};
 use super::sampler;
+use crate::http::ask::{OwnPorts, Target};
 use crate::http::console_state::history::{Range, Sample};
 use crate::http::console_state::lock;
-use crate::http::console_state::peers::{OwnPorts, Target};
-use crate::http::console_state::probe::admin_tls;
-use crate::http::console_state::report::{Learner, Presence, Report};
+use crate::http::console_state::peers::admin_asker;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, json_text, parameter};
 use crate::http::failure::Failure;
@@ -33,7 +32,7 @@ const PROBE_WAIT: Duration = Duration::from_millis(300);
 /// `GET member`: this server's own report. It never probes other members.
 pub(super) async fn member(context: &Context) -> Reply {
     let sample = sampler::recent(context).await?;
-    Ok(ok(&own_report(context, &sample)?.to_json()))
+    Ok(ok(&report_json(&own_report(context, &sample)?)))
 }
 
 /// Handles `GET overview?range=hour&since=AT`. The response holds the state of the ensemble, and the data points for
@@ -51,34 +50,23 @@ pub(super) async fn overview(context: &Context, peer: &Peer, request: &Request) 
         Some((report, membership)) => members(context, &sample, report, membership).await?,
         None => {
             let host = summary.info.about.environment.host_name.clone().unwrap_or_default();
-            let report = own_report(context, &sample)?;
-            vec![MemberState { host, report, is_self: true, is_running: true, ..MemberState::default() }]
+            vec![MemberState::own(host, own_report(context, &sample)?)]
         }
     };
     let limits = health_for(context, peer, request.headers())?.limits;
+    let (verdict, members) = to_json(&members, summary.ensemble.as_ref().map(|(_, membership)| membership));
     let history = lock(&context.console.history);
     let state = json!({
         "at": sample.at.as_millis(),
         "wall": sample.wall.0,
-        "verdict": verdict(&members, summary.ensemble.as_ref().map(|(_, membership)| membership)),
+        "verdict": verdict,
         "server": server(summary),
-        "members": members.iter().map(MemberState::to_json).collect::<Vec<_>>(),
+        "members": members,
         "adminPort": context.options.admin.as_ref().map(|admin| admin.address.port()),
         "limits": limits,
         "events": history.events(),
     });
     Ok(json_text(StatusCode::OK, &format!("{{\"state\":{state},\"points\":{}}}", history.points(range, since))))
-}
-
-pub(super) fn verdict(members: &[MemberState], membership: Option<&Membership>) -> Value {
-    let verdict = Verdict::of(&members.iter().map(MemberState::to_server).collect::<Vec<_>>(), membership);
-    json!({
-        "level": style(verdict.is_certain.then_some(verdict.level)),
-        "title": verdict.title,
-        "headline": verdict.headline(),
-        "detail": verdict.detail,
-        "advice": verdict.advice,
-    })
 }
 
 fn server(summary: &ServerSummary) -> Value {
@@ -108,14 +96,12 @@ async fn members(
 ) -> Result<Vec<MemberState>, Failure> {
     let (peers, own_id) = (&context.console.peers, sample.summary.id);
     let (own, probed) = (own_report(context, sample)?, peers.results());
-    let evidence =
-        Evidence { membership, own_id, own: &own, leader: report.leader, contacts: &report.contacts, probed: &probed };
+    let evidence = Evidence { membership, own_id, own: &own, contacts: &report.contacts, probed: &probed };
     peers.retain(membership);
     let mut probes = Vec::new();
     for member in membership.members.values().filter(|member| member.id != own_id) {
-        let mut target = target(context, sample, member, membership);
-        target.election.take_if(|_| report.contacts.contains(&member.id));
-        probes.extend(peers.probe(member.id, target, admin_tls(&context.options), evidence.committed()));
+        let target = target(context, sample, member, membership);
+        probes.extend(peers.probe(member.id, target, admin_asker(&context.options), evidence.committed()));
     }
     let all_ended = async {
         for probe in probes {
@@ -142,7 +128,7 @@ pub(super) async fn targets(context: &Context) -> Reply {
     let sample = sampler::recent(context).await?;
     let Some((_, membership)) = &sample.summary.ensemble else { return Ok(ok(&json!({}))) };
     let ports = membership.members.values().map(|member| {
-        let Target { admin, client, .. } = target(context, &sample, member, membership);
+        let Target { admin, client } = target(context, &sample, member, membership);
         (member.id.0.to_string(), [admin, client].iter().flatten().map(ToString::to_string).collect::<Value>())
     });
     Ok(ok(&json!({ "membership": membership.to_text(), "ports": ports.collect::<Value>() })))
@@ -151,25 +137,25 @@ pub(super) async fn targets(context: &Context) -> Reply {
 fn own_report(context: &Context, sample: &Sample) -> Result<Report, Failure> {
     let summary = &sample.summary;
     let ensemble = summary.ensemble.as_ref().map(|(report, _)| report);
-    let report = Report::new(context.inspector()?.health());
-    let leading = ensemble
-        .filter(|it| report.role == Presence::As(ServingState::Leading) && it.serving_state == ServingState::Leading);
-    Ok(Report {
+    let health = context.inspector()?.health();
+    let leading =
+        ensemble.filter(|it| health.role == Some(ServingState::Leading) && it.serving_state == ServingState::Leading);
+    let details = Details {
         version: Some(format!("zoo-server {VERSION}")),
         znodes: Some(summary.znodes),
         epoch: ensemble.map(|report| u64::from(report.epoch.0)),
         elections: ensemble.map(|report| report.elections),
         uptime_ms: Some(clock::now().since(summary.info.started).as_millis() as u64),
         learners: leading.map(|report| report.learners.iter().map(learner).collect()),
-        ..report
-    })
+    };
+    Ok(Report { port: Port::Admin, health, details })
 }
 
 fn learner(report: &LearnerReport) -> Learner {
     let role = match (report.is_synced, report.is_observer) {
-        (false, _) => Presence::Syncing,
-        (true, false) => Presence::As(ServingState::Following),
-        (true, true) => Presence::As(ServingState::Observing),
+        (false, _) => LearnerRole::Syncing,
+        (true, false) => LearnerRole::Follower,
+        (true, true) => LearnerRole::Observer,
     };
-    Learner { id: report.server, role, lag: (role == Presence::As(ServingState::Following)).then_some(report.lag) }
+    Learner { id: report.server, role, lag: (role == LearnerRole::Follower).then_some(report.lag) }
 }

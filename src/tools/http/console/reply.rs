@@ -13,6 +13,11 @@ pub(super) fn ok(value: &Value) -> Response {
     json_text(StatusCode::OK, &value.to_string())
 }
 
+/// Parses a zxid or session id such as `0x1f`.
+pub(super) fn parse_hex(text: &str) -> Option<i64> {
+    u64::from_str_radix(text.strip_prefix("0x")?, 16).ok().map(u64::cast_signed)
+}
+
 /// Checks the path of a znode.
 pub(super) fn valid_path(path: String) -> Result<String, Failure> {
     zoo_core::wire::path::validate(&path).map_err(|problem| Failure::invalid(problem.to_string()))?;

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use serde_json::Value;
+use serde_json::{Value, from_value};
 use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::latency::{Histogram, Operations, Stages};
 use zoo_core::pipeline::auth;
@@ -16,18 +16,16 @@ use zoo_core::quorum::{HostPort, Membership};
 use zoo_core::replica::message::ServingState;
 use zoo_core::time::{Instant, WallTime};
 use zoo_runtime::admin::health::{Health, State, Warning};
+use zoo_runtime::admin::verdict::{Details, Miss, Port, Report};
 use zoo_runtime::monitor::ServerSummary;
 use zoo_runtime::server;
 use zoo_runtime::server::inspector::ClientPort;
 
-use super::Endpoint;
-use super::ensemble::{Evidence, MemberState};
-use super::overview::verdict;
+use super::ensemble::{Evidence, report_json, to_json};
+use crate::http::ask::{OwnPorts, Target};
 use crate::http::console_state::history::{History, Range, Sample, interval};
 use crate::http::console_state::logins::{IDLE_MAX, LOGINS_MAX, Logins};
-use crate::http::console_state::peers::{OwnPorts, ProbeOutcome, Probed, Target};
-use crate::http::console_state::probe::ProbeError;
-use crate::http::console_state::report::{Presence, Report};
+use crate::http::console_state::peers::Probed;
 use crate::http::exchange::{Interface, Peer};
 use crate::http::options::ClientRules;
 use crate::http::tree_access::admit;
@@ -91,65 +89,49 @@ fn the_history_is_bounded_and_counts_slow_syncs_across_a_reset() {
     assert_eq!(history.events().as_array().unwrap().len(), 32);
 }
 
-#[test]
-fn the_page_has_the_colors_of_the_verdict() {
-    use ServingState::{Following as Follower, Leading as Leader};
-    let colors = |own: Health, third: ProbeOutcome| {
-        // Take the detour through JSON, as the report of another member does.
-        let (membership, own) = (&ensemble(3), &Report::parse(&Report::new(own).to_json().to_string()).unwrap());
-        let probed = &BTreeMap::from([(ServerId(3), Probed { outcome: third, committed: Zxid::ZERO })]);
-        let evidence =
-            Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts: &[], probed };
-        let members = evidence.members();
-        let levels =
-            std::iter::once(verdict(&members, Some(membership))).chain(members.iter().map(MemberState::to_json));
-        levels.map(|object| object["level"].as_str().unwrap().to_owned()).collect::<Vec<_>>().join(" ")
+fn report(health: Health) -> Report {
+    // Take the detour through JSON, as the report of another member does.
+    let told = report_json(&Report { port: Port::Admin, health, details: Details::default() });
+    let (health, details) = (from_value(told.clone()).unwrap(), from_value(told).unwrap());
+    Report { port: Port::Admin, health, details }
+}
+
+/// The verdict and the cards on the page of member 1, which has these answers of members 2 and 3.
+fn page(own: Health, others: [Result<Health, Miss>; 2]) -> (Value, Value) {
+    let probed = |answer: Result<Health, Miss>| Probed {
+        answer: answer.map(|health| report(health).into()),
+        address: Some(HostPort { host: "zk".into(), port: 1 }),
+        committed: Zxid(0x1_0000_0009),
     };
-    let own = |role, state| Health { role: Some(role), ..Health::new(state) };
-    let address = HostPort { host: "zk3".into(), port: 1 };
-    let srvr =
-        |text| ProbeOutcome::Answered(Report::from_srvr(text).unwrap().into(), Endpoint::Client(address.clone()));
-    let (serving, follows) = (|| own(Follower, State::Serving), || srvr("Mode: follower\n"));
-    let warned = Health { warnings: vec![Warning::BackupLate], ..serving() };
-    assert_eq!(colors(serving(), follows()), "healthy healthy healthy healthy");
-    assert_eq!(colors(serving(), ProbeOutcome::Nothing), "uncertain healthy healthy uncertain");
-    assert_eq!(colors(warned, follows()), "degraded degraded healthy healthy");
-    assert_eq!(colors(serving(), srvr("Mode: follower\nHealth: disk_hanging\n")), "degraded healthy healthy critical");
-    assert_eq!(colors(own(Leader, State::DiskHanging), follows()), "critical critical healthy healthy");
+    let probed = &BTreeMap::from_iter([2, 3].map(ServerId).into_iter().zip(others.map(probed)));
+    let (membership, own) = (&ensemble(3), &report(Health { id: Some(ServerId(1)), ..own }));
+    to_json(&Evidence { membership, own_id: ServerId(1), own, contacts: &[], probed }.members(), Some(membership))
 }
 
 #[test]
-fn a_member_is_down_only_with_proof() {
-    let address = HostPort { host: "zk3".into(), port: 1 };
-    let state = |outcome: ProbeOutcome, contacts: &[ServerId]| {
-        let probed = BTreeMap::from([(ServerId(3), Probed { outcome, committed: Zxid(0x1_0000_0009) })]);
-        let (membership, own) =
-            (&ensemble(3), &Report { role: Presence::As(ServingState::Following), ..Report::default() });
-        let evidence =
-            Evidence { membership, own_id: ServerId(1), own, leader: Some(ServerId(2)), contacts, probed: &probed };
-        let member = evidence.members().remove(2);
-        (member.report.role, member.lag)
-    };
-    let missed = |miss| ProbeOutcome::Missed(miss, address.clone());
-    assert_eq!(state(ProbeOutcome::Nothing, &[]).0, Presence::Unknown);
-    assert_eq!(state(missed(ProbeError::Refused), &[]).0, Presence::Down);
-    assert_eq!(state(missed(ProbeError::Refused), &[ServerId(3)]).0, Presence::Unknown, "the member reconnected");
-    assert_eq!(state(missed(ProbeError::Silent), &[ServerId(3)]).0, Presence::Unresponsive);
-    let report = Report::from_srvr("Zookeeper version: 3.8.0-x, built\nZxid: 0x100000004\nMode: follower\n").unwrap();
-    assert_eq!(
-        state(ProbeOutcome::Answered(report.into(), Endpoint::Client(address)), &[]),
-        (Presence::As(ServingState::Following), Some(5))
-    );
-    assert_eq!(Report::from_srvr("srvr is not executed because it is not in the whitelist.\n"), None);
-}
-
-#[test]
-fn srvr_distinguishes_this_server_from_apache() {
-    use zoo_runtime::admin::version::{VERSION, full_version};
-
-    let version = |line: &str| Report::from_srvr(&format!("Zookeeper version: {line}\nMode: leader\n"))?.version;
-    assert_eq!(version(&full_version()), Some(format!("zoo-server {VERSION}")));
-    assert_eq!(version("3.8.0-5a02a05, built on 2022-02-25 08:49 UTC").as_deref(), Some("ZooKeeper 3.8.0"));
+fn the_page_has_the_colors_and_the_roles_of_the_verdict() {
+    use ServingState::{Following, Leading};
+    let with = |role, state| Health { role: Some(role), leader: Some(ServerId(2)), ..Health::new(state) };
+    let (follower, leader) = (|| with(Following, State::Serving), || Ok(with(Leading, State::Serving)));
+    let warned = Health { warnings: vec![Warning::BackupLate], ..follower() };
+    let hanging = |role| Ok(with(role, State::DiskHanging));
+    for (own, others, colors, roles) in [
+        (follower(), [leader(), Ok(follower())], "healthy healthy healthy healthy", "leader follower"),
+        (follower(), [Err(Miss::NoPort), Ok(follower())], "uncertain healthy uncertain healthy", "leader follower"),
+        (follower(), [leader(), Err(Miss::Pending)], "uncertain healthy healthy uncertain", "leader unknown"),
+        (warned, [leader(), Ok(follower())], "degraded degraded healthy healthy", "leader follower"),
+        (follower(), [leader(), hanging(Following)], "degraded healthy healthy critical", "leader follower"),
+        (follower(), [leader(), Err(Miss::Refused)], "degraded healthy healthy critical", "leader down"),
+        (follower(), [leader(), Err(Miss::Silent)], "degraded healthy healthy critical", "leader unresponsive"),
+        (follower(), [hanging(Leading), Ok(follower())], "critical healthy critical healthy", "leader follower"),
+    ] {
+        let (verdict, Value::Array(cards)) = page(own, others) else { panic!("the members are a list") };
+        let levels = Vec::from_iter([&verdict].into_iter().chain(&cards).filter_map(|it| it["level"].as_str()));
+        let shown = Vec::from_iter(cards[1..].iter().filter_map(|card| card["report"]["role"].as_str()));
+        assert_eq!((&*levels.join(" "), &*shown.join(" ")), (colors, roles));
+    }
+    let behind = Health { zxid: Some(Zxid(0x1_0000_0004)), ..follower() };
+    assert_eq!(page(follower(), [leader(), Ok(behind)]).1[2]["lag"], 5);
 }
 
 #[test]

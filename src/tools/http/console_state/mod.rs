@@ -3,14 +3,12 @@
 //! | file | purpose |
 //! |---|---|
 //! | `history` | this server's samples of the last hour |
-//! | `report`, `probe`, `peers` | a member's status; how to ask another member; when and where to ask |
+//! | `peers` | when to ask the other members, and their last answers |
 //! | `logins` | the users who have logged in |
 
 pub(super) mod history;
 pub(super) mod logins;
 pub(super) mod peers;
-pub(super) mod probe;
-pub(super) mod report;
 
 use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -239,6 +239,10 @@ impl Leading {
         self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
     }
 
+    pub(crate) fn has_learners(&self) -> bool {
+        self.zab.learners().next().is_some()
+    }
+
     pub(crate) fn complete_report(&self, report: EnsembleReport) -> EnsembleReport {
         let last = self.zab.last_proposed();
         let learners = self.zab.learners().map(|learner| LearnerReport {
