@@ -9,8 +9,8 @@ import pytest
 from tests.system import ROOT
 from tests.system.conftest import require
 
-# The release before this one. No release precedes 0.1.0, so a commit stands in.
-EARLIER = "b9780fb1"
+# The release before this one.
+EARLIER = "f37a0519"
 
 
 @pytest.fixture(scope="session")

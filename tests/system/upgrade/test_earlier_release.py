@@ -169,8 +169,7 @@ def test_metrics_keep_their_names_and_types(new_earlier_ensemble, tmp_path):
     before = names_for_monitoring(ensemble)
     for member in ensemble.members.values():
         member.binary = None
-    # No release has shown these texts on a healthy server. admin/test_waiting.py checks them on a waiting one.
-    assert len(before) > 100 and before - names_for_monitoring(ensemble) == {"zk_health_state", "zk_trust_state"}
+    assert len(before) > 100 and before - names_for_monitoring(ensemble) == set()
 
 
 def test_keys_are_still_documented():
@@ -182,9 +181,8 @@ def test_keys_are_still_documented():
         endings = re.findall(r"^\| \*\*`(\.\w+)`\*\* \|", text, re.MULTILINE)
         return rows | {row.removesuffix(".location") + ending for row in rows if row.endswith("Store.location") for ending in endings}
 
-    before = subprocess.run(["git", "show", f"{EARLIER}:src/guide/configuration.md"], cwd=ROOT, capture_output=True, text=True)
+    before = subprocess.run(["git", "show", f"{EARLIER}:src/guide/reference/configuration.md"], cwd=ROOT, capture_output=True, text=True)
     if before.returncode != 0:
         pytest.skip(f"needs the commit {EARLIER}: use a clone with its history")
     assert len(keys(before.stdout)) > 100
-    # No release has had zoo.spin.
-    assert keys(before.stdout) - keys(Path(ROOT, "src/guide/reference/configuration.md").read_text()) <= {"zoo.spin"}
+    assert keys(before.stdout) - keys(Path(ROOT, "src/guide/reference/configuration.md").read_text()) == set()

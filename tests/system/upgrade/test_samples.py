@@ -2,6 +2,7 @@
 
 Apache's server got the znodes that `assert_whole` expects. `imported` is its data folder right after `import`. A server then
 started there with `zoo.backup.keep=forever`, and wrote `archive`. `tree.json` is from `savetree`, and `bench.json` from `bench`.
+`fuzzy` is the folder of a member that was killed right after it had taken the same znodes from an Apache leader.
 """
 
 import shutil
@@ -21,7 +22,8 @@ ACL = "'digest,'bob:fyVmFCwVbTJYrznoSu1koqYEYF0=\n: cdrwa\n"
 
 @pytest.fixture
 def sample(tmp_path):
-    subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, "tests/data/formats-0.1.0.tar.gz")], cwd=tmp_path, check=True)
+    for name in ("formats", "fuzzy"):
+        subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, f"tests/data/{name}-0.1.0.tar.gz")], cwd=tmp_path, check=True)
     return tmp_path
 
 
@@ -45,6 +47,14 @@ def test_an_imported_folder_starts(sample, new_server):
     server.start()
     assert_whole(server)
     assert "importing" not in Path(server.log_file).read_text(), "`origin` says that the import is done"
+
+
+def test_a_fuzzy_snapshot_is_read(sample, server):
+    (snapshot,) = (sample / "fuzzy/zoo-1").glob("snapshot.????????????????")
+    done = zoo_server("backup", "extract", str(snapshot), "/app", "--server", server.address, "--auth", "digest:bob:secret")
+    assert done.returncode == 0 and "the tree changed while this snapshot was written" in done.stderr, done
+    assert {path: shell(server, "get", path).strip().encode() for path in DATA} == DATA
+    assert shell(server, "getAcl", "/app/secret") == ACL
 
 
 def test_an_archive_with_a_retention_period_is_restored(sample, new_server):
