@@ -180,7 +180,8 @@ impl<'a> Ensemble<'a> {
     fn doubt(&self) -> Option<String> {
         let unasked = Vec::from_iter(self.servers.iter().filter(|server| server.is_unasked()).map(Server::name));
         if !unasked.is_empty() {
-            return Some(format!("clients can write, but {} could not be asked", listed(unasked, Conjunction::And)));
+            let unasked = listed(unasked, Conjunction::And);
+            return Some(format!("the servers that answered are in service, but {unasked} could not be asked"));
         }
         let votes =
             |server: &&Server<'_>| matches!(server.role(), Some(ServingState::Leading | ServingState::Following));

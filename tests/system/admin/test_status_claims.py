@@ -1,5 +1,6 @@
 """`zoo-server status` gives one verdict however it is asked, and claims only what it has seen."""
 
+import json
 import os
 import shutil
 import socketserver
@@ -11,7 +12,7 @@ import pytest
 from tests.system.backup.helpers import start_without_store
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.clocks import DAY, Clock
-from tests.system.lib.commands import client_port_status, status, zoo_server
+from tests.system.lib.commands import client_port_status, private_loopback, status, zoo_server
 from tests.system.lib.disks import SMALL_SEGMENTS, fill, give_room
 from tests.system.lib.servers import NETTY_CLASS_PATH, free_port, zoo_binary
 from tests.system.lib.wait import wait_for
@@ -219,3 +220,18 @@ def test_a_server_that_is_full_of_connections_is_degraded(start_admin):
         assert answer["verdict"] == "degraded" and answer["servers"][0]["warning_names"] == ["connections_full"], answer
         assert "too many connections" in status(server.address)["servers"][0]["reason"]
     wait_for("the warning ends", lambda: status(admin_address(server))["verdict"] == "healthy")
+
+
+@pytest.mark.iproute2
+def test_the_usual_admin_port_speaks_for_a_full_client_port(tmp_path):
+    if not (prefix := private_loopback()):
+        pytest.skip("the default ports need a network namespace")
+    # Each round holds a connection. The server has only one, so either this one or an earlier one fills it.
+    script = (
+        'cd "$1"; "$0" run -D maxCnxns=1 -D fsync.warningthresholdms=600000 >/dev/null & trap "kill $!; wait" EXIT; '
+        "for _ in $(seq 400); do exec {held}<>/dev/tcp/127.0.0.1/2181; "
+        '"$0" status --json --server 127.0.0.1 >status.json; grep -q connections_full status.json && exit; sleep 0.1; done'
+    )
+    done = subprocess.run([*prefix, "bash", "-c", script, zoo_binary(), tmp_path], capture_output=True, text=True)
+    answer = json.loads((tmp_path / "status.json").read_text())
+    assert answer["verdict"] == "degraded" and [it["address"] for it in answer["servers"]] == ["127.0.0.1:2181"], (answer, done)

@@ -16,7 +16,8 @@ impl Ensemble<'_> {
     pub(super) fn outage(&self) -> Option<Verdict> {
         // A member works only while its leader has a quorum. So one working member means that the ensemble is
         // available, unless the leader itself blocks the writes.
-        if self.working().next().is_some() && !self.servers.iter().any(|server| self.blocks_writes(server)) {
+        let works = self.working().any(|server| !self.has_lost_followers(server));
+        if works && !self.servers.iter().any(|server| self.blocks_writes(server)) {
             return None;
         }
         if self.may_serve_elsewhere() {
@@ -69,6 +70,13 @@ impl Ensemble<'_> {
         let assumed = self.servers.len().max(if is_leaderless || self.servers.iter().any(may_serve) { 3 } else { 1 });
         let voters = self.voters().map_or(assumed, |voters| voters as usize);
         voters.saturating_sub(out.len()) > voters / 2
+    }
+
+    /// Apache's leader has no lease, and claims to serve for some seconds after it has lost its quorum.
+    fn has_lost_followers(&self, server: &Server<'_>) -> bool {
+        let synced = server.health().filter(|it| it.diagnosis.is_none()).and_then(|it| it.synced_voters);
+        let is_majority = self.members().is_some_and(|all| all.quorums == Quorums::Majority);
+        is_majority && synced.zip(self.voters()).is_some_and(|(synced, voters)| synced <= voters / 2)
     }
 
     /// Whether `server` is the leader of all working members, and has a fault. They cannot know that, and look healthy.

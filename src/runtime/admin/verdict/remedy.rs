@@ -51,11 +51,14 @@ impl Ensemble<'_> {
             {
                 STOP_STANDALONE
             }
-            (Standing::Misplaced, _) => {
+            (Standing::Misplaced, Some(health)) => {
                 let id = server.id()?.0;
+                let warning =
+                    health.role.map(|_| " It is in the quorum under its wrong id, so writes may stop meanwhile.");
                 return Some(format!(
-                    "If this server is meant to be server {id}, stop it, write {id} into its file myid, and start it. \
-                     Otherwise correct the address of server {id}."
+                    "If this server is meant to be server {id}, stop it, write {id} into its file myid, and start it.{} \
+                     Otherwise correct the address of server {id}.",
+                    warning.unwrap_or_default()
                 ));
             }
             (Standing::Reporting, Some(health)) => return self.of_report(health),
@@ -84,7 +87,7 @@ impl Ensemble<'_> {
         Some(advice).filter(|_| !health.warnings.iter().any(is_cause))
     }
 
-    /// A member that has elected a leader needs that one's quorum port. Until then, it needs the election ports.
+    /// A member needs the election ports while it lacks votes, and then the leader's quorum port.
     fn ports_to_check(&self, health: &Health) -> String {
         let members = || self.members().into_iter().flat_map(|all| all.members.values());
         if let Some(leader) = health.leader {
@@ -92,10 +95,17 @@ impl Ensemble<'_> {
             let address = address.map(|it| format!(", {}", it.quorum)).unwrap_or_default();
             return format!("the network to the quorum port of server {}{address}", leader.0);
         }
-        let needed = members().filter(|it| it.is_participant() || Some(it.id) == health.id);
-        let ports = Vec::from_iter(needed.filter_map(|it| Some(&it.addresses.first()?.election)));
-        let ports = if ports.is_empty() { String::new() } else { format!(" {}", listed(ports, And)) };
-        format!("the network between the election ports{ports}, and then to the quorum ports")
+        let needed = || members().filter(|it| it.is_participant() || Some(it.id) == health.id);
+        let ports = |is_election: bool| {
+            let addresses = needed().filter_map(|it| it.addresses.first());
+            let ports = Vec::from_iter(addresses.map(|it| if is_election { &it.election } else { &it.quorum }));
+            if ports.is_empty() { String::new() } else { format!(" {}", listed(ports, And)) }
+        };
+        if health.diagnosis.as_ref().is_some_and(|it| it.waits_for.is_empty()) {
+            format!("the network to the quorum ports{}, and then between the election ports", ports(false))
+        } else {
+            format!("the network between the election ports{}, and then to the quorum ports", ports(true))
+        }
     }
 
     /// Whether a majority of the voters has answered, with votes that count.

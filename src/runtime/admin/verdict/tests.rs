@@ -201,7 +201,10 @@ fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
 #[test]
 fn a_verdict_claims_only_what_is_known() {
     let follower = || serving(Following);
-    assert_eq!(of_addresses(&[leader(3), Err(NoPort)]), "unknown: clients can write, but server 2 could not be asked");
+    assert_eq!(
+        of_addresses(&[leader(3), Err(NoPort)]),
+        "unknown: the servers that answered are in service, but server 2 could not be asked"
+    );
     assert!(of_addresses(&[leader(3)]).starts_with("unknown: "), "the others may have warnings");
     assert_eq!(of_addresses(&[leader(2)]), "degraded: only 2 of 3 voters are in the quorum");
     assert_eq!(
@@ -217,6 +220,7 @@ fn a_verdict_claims_only_what_is_known() {
     let down = of_members(&[leader(2), follower(), Err(Refused)]);
     assert_eq!(text(&down), "degraded: only 2 of 3 voters are in the quorum; server 3 is unreachable");
     assert_eq!(down.headline, "Server 3 is unreachable.");
+    assert_eq!(of_members(&[leader(1), Err(Refused), Err(Refused)]).level, Level::Unavailable, "as Apache's leader");
     assert_eq!(text(&judge(Scope::Alone, &named(&[Err(Silent)]))), "unavailable: no server responds");
 }
 
@@ -260,6 +264,8 @@ fn another_server_in_a_members_place_is_named() {
     let wrong_id = of_members(&[leader(2), follower(), second(Health::new(State::Starting))]);
     assert_eq!(wrong_id.headline, "The server at the address of server 3 has the id 2.");
     assert!(wrong_id.advice[0].contains("write 3 into its file myid"), "{wrong_id:?}");
+    let carries_quorum = of_members(&[leader(2), Err(Refused), follower()]);
+    assert!(carries_quorum.advice.concat().contains("writes may stop"), "{carries_quorum:?}");
     let standalone = of_members(&[leader(2), follower(), serving(Standalone)]);
     assert_eq!(standalone.headline, "The server at the address of server 3 is standalone.");
     assert!(standalone.advice[0].contains("stop it now"), "{standalone:?}");
@@ -298,6 +304,9 @@ fn the_remedy_names_the_port_that_a_member_needs() {
     assert!(unlinked.advice[0].contains("quorum port of server 1, zk1:2888"), "{unlinked:?}");
     let unheard = third(waiting(3, None, trusted(Trust::Complete)));
     assert!(unheard.advice[0].contains("election ports zk1:3888, zk2:3888 and zk3:3888"), "{unheard:?}");
+    let mut has_all_votes = waiting(3, None, trusted(Trust::Complete));
+    has_all_votes.diagnosis.as_mut().unwrap().waits_for.clear();
+    assert!(third(has_all_votes).advice[0].contains("quorum ports zk1:2888, zk2:2888 and zk3:2888"));
 }
 
 #[test]

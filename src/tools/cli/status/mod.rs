@@ -71,7 +71,8 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
             print_text(&if args.json { print::json(&outcome) } else { print::table(&outcome) });
             return Ok(ExitCode::from(outcome.code()));
         }
-        let progress = printable(&[format!("waiting: {}", print::conclusion(&outcome).join("; "))]);
+        let hint = if outcome.verdict.is_certain { "" } else { "; if this lasts, name all members with --server" };
+        let progress = printable(&[format!("waiting: {}{hint}", print::conclusion(&outcome).join("; "))]);
         if std::mem::replace(&mut shown, progress) != shown {
             print_error(shown.trim_end());
         }
@@ -82,6 +83,7 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
 fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
         let named = survey.asked.len();
+        survey.explain_closed_ports();
         survey.complete();
         if survey.asked.len() > named {
             // The leader may be among the members that were found, and have another list.

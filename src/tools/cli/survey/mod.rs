@@ -17,14 +17,18 @@ use tokio::runtime::Runtime;
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Member, Membership};
 use zoo_core::replica::message::ServingState;
-use zoo_runtime::admin::health::Health;
-use zoo_runtime::admin::verdict::{Answer, Miss, Port, Seen};
+use zoo_runtime::admin::health::{Health, State, Warning};
+use zoo_runtime::admin::verdict::{Answer, Miss, Port, Report, Seen};
 use zoo_runtime::client::HostPort;
 
 use self::view::{Server, parse_hosts};
 use crate::common::connect::{ConnectArgs, Credentials, ServerArgs};
 use crate::common::units::parse_timeout;
 use crate::http::ask::{self, Target};
+
+/// The default ports.
+const CLIENT_PORT: u16 = 2181;
+const ADMIN_PORT: u16 = 8080;
 
 /// The options of the commands that ask all members.
 #[derive(Args, Clone, Debug)]
@@ -47,7 +51,8 @@ impl SurveyArgs {
         let mut survey = Survey::of(&hosts, self.connect.credentials()?, self.timeout)?;
         if self.servers.named().is_none() && survey.asked[0].answer.is_err() {
             // The server on this machine may still be loading its data, or have only a TLS port for clients.
-            let local = Survey::of(&parse_hosts("127.0.0.1:8080")?, survey.credentials.clone(), self.timeout)?;
+            let port = HostPort { host: "127.0.0.1".to_owned(), port: ADMIN_PORT };
+            let local = Survey::of(&[port], survey.credentials.clone(), self.timeout)?;
             if matches!(local.asked[0].answer, Ok(_) | Err(Miss::NeedsTls)) {
                 return Ok(local);
             }
@@ -125,6 +130,27 @@ impl Survey {
             asked.admin = Some(result.clone().map(|(port, _)| port));
             if let (Ok(report), Ok((_, health))) = (&mut asked.answer, result) {
                 report.health = health;
+            }
+        }
+    }
+
+    /// A server that is starting or full of connections answers only on its admin port. If its client port has the usual
+    /// number, so may that one. Its report counts only if it explains the miss.
+    pub(super) fn explain_closed_ports(&mut self) {
+        let is_closed =
+            |it: &Asked| it.address.port == CLIENT_PORT && matches!(it.answer, Err(Miss::Refused | Miss::Closed));
+        let admin_port = |it: &Asked| HostPort { port: ADMIN_PORT, ..it.address.clone() };
+        let ports = Vec::from_iter(self.asked.iter().filter(|it| is_closed(it)).map(admin_port));
+        let answers = self.ask_each(&ports);
+        for (asked, answer) in self.asked.iter_mut().filter(|it| is_closed(it)).zip(answers) {
+            let Ok(report) = answer else { continue };
+            let explains = match asked.answer {
+                Err(Miss::Refused) => report.health.state == State::Starting,
+                _ => report.health.warnings.contains(&Warning::ConnectionsFull),
+            };
+            if explains {
+                (asked.id, asked.admin) = (report.health.id, Some(Ok(admin_port(asked))));
+                asked.answer = Ok(Box::new(Report { port: Port::Client, ..*report }));
             }
         }
     }

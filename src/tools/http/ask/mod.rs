@@ -106,8 +106,14 @@ impl Asker {
 
     /// Asks a port that is known to be an admin port.
     pub(crate) async fn ask_admin_port(&self, address: &HostPort) -> Answer {
-        let path = if self.manner == Manner::Polling { "/console/api/member" } else { "/health/ready" };
-        let told = self.get(address, path).await?;
+        let mut told = match self.manner {
+            Manner::Polling => self.get(address, "/console/api/member").await?,
+            Manner::Once => Value::Null,
+        };
+        // The console's report adds the details, but a server that is starting has none.
+        if told["state"].is_null() {
+            told = self.get(address, "/health/ready").await?;
+        }
         let health = match Health::deserialize(&told) {
             Ok(health) => health,
             Err(_) if self.manner == Manner::Polling => return Err(Miss::Stranger),

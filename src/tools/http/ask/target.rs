@@ -53,7 +53,11 @@ impl Target {
     /// it shows that a server runs.
     pub(crate) fn choose(id: ServerId, admin: Answer, client: Answer) -> (Answer, Port) {
         let is_admin = match (&admin, &client) {
-            (Ok(report), Ok(_)) => report.health.id == Some(id),
+            // The client port of a server without a leader may tell no id, so a wrong one shows only on the admin port.
+            (Ok(admin), Ok(client)) => {
+                let is_anonymous = client.health.id.is_none() && client.health.role.is_none();
+                admin.health.id.is_some_and(|told| told == id || is_anonymous)
+            }
             (Ok(_), Err(_)) | (Err(Miss::NeedsTls | Miss::Tls(_)), Err(_)) | (_, Err(Miss::NoPort)) => true,
             (Err(_), _) => false,
         };
