@@ -82,7 +82,7 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
             (Cause::WrongTree, "has a tree that differs from the leader's, and needs a snapshot".to_owned())
         }
         (_, Some(name), _) if history.lacks_link => {
-            (Cause::NoLink, format!("has elected {name}, but has no connection through that server's quorum port"))
+            (Cause::NoLink, format!("has no connection through the quorum port of {name}, which was elected"))
         }
         (Trust::Complete, Some(name), _) => (Cause::Synchronizing, format!("has elected {name}, and is synchronizing")),
         (Trust::Empty, Some(name), _) => {
