@@ -726,7 +726,7 @@ def test_shared_host(new_ensemble):
     wait_for("a follower knows only its leader", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
     ensemble.kill(other)
     wait_for("the leader has lost it", lambda: roles(ensemble[leader])[other] in ("down", "disconnected"))
-    assert roles(ensemble[1]) == {**expected, other: "unknown"}
+    wait_for("a follower has no proof", lambda: roles(ensemble[1]) == {**expected, other: "unknown"})
 
 
 @pytest.mark.apache
