@@ -15,6 +15,7 @@ use super::survey::SurveyArgs;
 use super::survey::admin::{Member, Members, NAME_MEMBERS, failure};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::logging::print_text;
+use crate::common::secrets;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -64,7 +65,11 @@ pub(super) struct LimitArgs {
 
 pub(super) fn run(args: &LimitArgs) -> Result<ExitCode, Failure> {
     // clap would repeat the text, which may hold a password.
-    let client = args.client.parse::<ClientName>().map_err(|error| Failure::new(EXIT_CONFIG, error, None, None))?;
+    let client = args.client.parse::<ClientName>().map_err(|error| {
+        let problem =
+            error.to_string().replace(&format!("{:?}", args.client), &format!("{:?}", secrets::quoted(&args.client)));
+        Failure::new(EXIT_CONFIG, problem, None, None)
+    })?;
     let mut members = Members::find_for_change(&args.survey)?;
     let body = |mode: &str| json!({ "client": client.as_str(), "requests": args.requests, "bytes": args.bytes, "remove": args.remove, mode: true });
     let changing = accepting(&mut members, args, &body("check"))?;

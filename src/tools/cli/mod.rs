@@ -37,7 +37,6 @@ mod top;
 mod transfer;
 mod unprotected;
 
-use std::borrow::Cow;
 use std::process::ExitCode;
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
@@ -89,13 +88,7 @@ fn parse(fault_injection: FaultInjection) -> Cli {
     let matches = shell::parse_with_zkcli(help::arranged(command), std::env::args_os());
     matches.and_then(|matches| checked(&matches)).unwrap_or_else(|mut error| {
         help::suggest_backup(&Cli::command(), &mut error);
-        if error.kind() == ErrorKind::UnknownArgument
-            && let Some(ContextValue::String(word)) = error.get(ContextKind::InvalidArg)
-            && let Cow::Owned(masked) = secrets::quoted(word)
-        {
-            error.insert(ContextKind::InvalidArg, ContextValue::String(masked));
-            error.remove(ContextKind::Suggested);
-        }
+        hide_stray_word(&mut error);
         // clap quotes an invalid value.
         let text = error.to_string();
         let masked = crate::config::without_secrets(&text);
@@ -105,6 +98,20 @@ fn parse(fault_injection: FaultInjection) -> Cli {
         print_error(masked.trim_end());
         std::process::exit(EXIT_CONFIG.into())
     })
+}
+
+/// A word that the command does not expect may be half of a login.
+fn hide_stray_word(error: &mut clap::Error) {
+    let is_argument = error.kind() == ErrorKind::UnknownArgument;
+    let kind = if is_argument { ContextKind::InvalidArg } else { ContextKind::InvalidSubcommand };
+    if let Some(ContextValue::String(word)) = error.get(kind)
+        && let shown = secrets::quoted(word).into_owned()
+        && shown != *word
+    {
+        let tip = "it is hidden, because it may be a password. An address follows --server, and a login is one word";
+        error.insert(kind, ContextValue::String(shown));
+        error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+    }
 }
 
 /// Applies the rules that clap cannot express.

@@ -174,7 +174,12 @@ def test_no_message_has_a_secret(server, options):
     lines = [f"{line}\nhistory\n" for line in ["create /a x", *SECRET_LINES]]
     done = shell(server, "--log-level", "trace", "--keep-going", *options, input="".join(lines))
     assert "hunter" not in done.stdout + done.stderr and "create /a x" in done.stdout and "setAcl ********" in done.stdout, done
-    assert "hunter" not in zoo_server("status", "--server", server.address, "--auth", "digest", "bob:hunter2").stderr
+
+
+def test_a_login_in_two_words_is_not_quoted():
+    for command in (["status"], ["top"], ["limit", "--requests", "1"], ["bench", "get"], ["backup", "extract", "store", "/a"]):
+        done = zoo_server(*command, "--server", "127.0.0.1:1", "--auth", "digest", "bob:hunter2")
+        assert done.returncode == 2 and "********" in done.stderr and "hunter" not in done.stderr, done
 
 
 def test_the_history_file_has_no_secret(server, tmp_path):

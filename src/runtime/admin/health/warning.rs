@@ -16,6 +16,9 @@ const DISK_FREE_ENOUGH: u64 = 10 << 30;
 const STORE_LESS: &str =
     "`zoo-server top` names the znode. Store less in it, or raise jute.maxbuffer on all members and Java clients.";
 
+const ADMIT: &str = "Raise maxCnxns or the limit on open files; the server's log says which. The console's view Sessions shows who \
+    is connected.";
+
 /// A problem that makes a server [degraded](super::Level::Degraded).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -176,11 +179,9 @@ impl Warning {
                  zoo.clientMaxBuffer to that value.",
             ),
             Self::ValueLarge => ("value_large", "a znode's data is getting too large for jute.maxbuffer", STORE_LESS),
-            Self::ConnectionsFull => (
-                "connections_full",
-                "it has too many connections, and rejects new clients",
-                "Raise maxCnxns or the limit on open files; the server's log says which. The console's view Sessions shows who is connected.",
-            ),
+            Self::ConnectionsFull => {
+                ("connections_full", "it has too many connections, and rejects new clients", ADMIT)
+            }
             Self::CredentialsRejected => (
                 "credentials_rejected",
                 "peers would reject this server's credentials on a new connection",
