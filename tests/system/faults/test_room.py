@@ -45,6 +45,16 @@ def fill_beside_two_segments(disk):
     fill(disk)
 
 
+def wait_caught_up(ensemble, missed):
+    """Member 1 shows a write before its log has room for it. Until then, it may still leave its leader for a snapshot."""
+
+    def has_all():
+        figures = re.findall(r"(?m)^last_(?:committed_)?log_idx\t(\d+)", ensemble[1].ask("lgif"))
+        return len(figures) == 2 and min(map(int, figures)) >= missed and ensemble[1].mode()
+
+    ensemble.wait("the member has caught up", has_all)
+
+
 def check_never_full(*servers):
     for server in servers:
         assert not re.findall(".*(?:disk is full:|disk space for the retained|no disk space|snapshot failed).*", server.log()), server.name
@@ -100,7 +110,7 @@ def test_a_member_that_has_missed_more_than_its_volume_takes_rejoins(new_ensembl
     overwrite(leader, 600, 100_000, 8)
     ensemble.start([1]) if way == "killed" else ensemble.resume(1)
     missed = ensemble.zxid(leader.identity)
-    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    wait_caught_up(ensemble, missed)
     overwrite(ensemble[1], 1000, 100_000)
     check_never_full(ensemble[1])
 
@@ -117,7 +127,7 @@ def test_a_member_that_has_received_more_than_its_volume_takes_rejoins(new_ensem
     missed = ensemble.zxid(leader.identity)
     assert "disk space is available again" not in ensemble[1].log()
     Path(disk, "ballast").unlink()
-    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    wait_caught_up(ensemble, missed)
     overwrite(ensemble[1], 1000, 100_000)
     with Client(ensemble[1]) as own, Client(leader) as other:
         assert own.get("/value0").data == other.get("/value0").data
@@ -134,7 +144,7 @@ def test_the_writes_after_a_snapshot_do_not_fill_the_volume_for_good(new_ensembl
     overwrite(leader, 1200, 100_000, 8, 50)
     ensemble.resume(1)
     missed = ensemble.zxid(leader.identity)
-    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    wait_caught_up(ensemble, missed)
     overwrite(ensemble[1], 1000, 100_000, 1, 50)
     assert "no disk space for the leader's snapshot" not in ensemble[1].log()
 
@@ -176,7 +186,7 @@ def test_a_member_gives_up_its_older_snapshots_to_rejoin(new_ensemble, mount, mi
     fill(disk)
     ensemble[1].spawn()
     missed = ensemble.zxid(leader.identity)
-    ensemble.wait("the member has caught up", lambda: ensemble[1].mode() and ensemble.zxid(1) >= missed)
+    wait_caught_up(ensemble, missed)
     assert re.search("WARN .*too little disk space for the retained snapshots", ensemble[1].log())
     with Client(ensemble[1]) as own, Client(leader) as other:
         assert all(own.get(f"/value{number}").data == other.get(f"/value{number}").data for number in range(50))
