@@ -880,7 +880,7 @@ def test_no_edit_loses_the_text(browser, start_console):
     client.ask(Op.AUTH, auth_body("digest", b"bob:right"))
     create(client, "/config", b"old", acls=[(ALL, "digest", digest_id("bob:right")), (READ, "world", "anyone")])
     create(client, "/locked", acls=[(ALL, "digest", "bob:pw")])
-    typed = "document.querySelector('textarea').value"
+    typed = "document.querySelector('dialog[open] textarea').value"
     with watched(browser, server, expected=r"status of 40[01349] .*/api/"):
         browser.open(tree(server, "/config"))
         browser.click("button", "Log in")
