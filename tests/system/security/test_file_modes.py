@@ -12,7 +12,6 @@ from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.wait import wait_for
 
-# It repeats nothing, so compression leaves it whole.
 SECRET = b"qwjzkxv-5810397"
 
 
@@ -28,7 +27,11 @@ def readers(top):
         mode = path.stat().st_mode
         return 0o044 if path == top else (mode << 2 if path.is_dir() else mode) & permissions(path.parent)
 
-    return {str(path.relative_to(top)): permissions(path) for path in top.rglob("*") if path.is_file() and SECRET in path.read_bytes()}
+    def has_secret(path):
+        # An archive is compressed.
+        return path.is_relative_to(top / "archive") or SECRET in path.read_bytes()
+
+    return {str(path.relative_to(top)): permissions(path) for path in top.rglob("*") if path.is_file() and has_secret(path)}
 
 
 def store_secret(server, path):
