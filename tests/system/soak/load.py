@@ -29,6 +29,7 @@ EVIDENCE = (
     "one-time events",
     "one-time events after a reconnect",
     "persistent events",
+    "persistent events after a reconnect",
     "ephemerals of living sessions",
     "ephemerals of ended sessions",
     "bulk writes",

@@ -37,7 +37,8 @@ def play(checker, script):
 def test_correct_events():
     checked = play(OneTime(CHANGED), "w1 ? r1 ? changed r1 ? r2 w2 disconnect changed ? r4 w4 drop ? r5")
     assert checked == {"one-time events": 2, "one-time events after a reconnect": 1}
-    assert play(Persistent(), "? r1 +2 =2 ? -1 +3 r2 ? disconnect r3 ? r7 +8 disconnect +9 =9 -8 ? r9") == {"persistent events": 8}
+    checked = play(Persistent(), "? r1 +2 =2 ? -1 +3 r2 ? disconnect r3 ? r7 +8 disconnect -8 -7 +9 ? +10 r9 =10")
+    assert checked == {"persistent events": 6, "persistent events after a reconnect": 4}
 
 
 @pytest.mark.parametrize(
@@ -65,6 +66,8 @@ def test_wrong_one_time_events(script, violation):
         ("? r1 disconnect ? r5 ? r6", "lost"),
         ("+2 +2", "repeated"),
         ("+3 disconnect +2", "out of order"),
+        ("+3 disconnect -2 +3 ? r3 -2", "repeated"),
+        ("+3 disconnect +5 ? r4", "without a change"),
         ("? r2 -1", "after the data"),
         ("+2 ? r1", "without a change"),
         ("changed", "spurious"),

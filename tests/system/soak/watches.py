@@ -74,7 +74,7 @@ class OneTime(Checker):
 
 class Persistent(Checker):
     """A recursive watch on ITEMS gets all events of one connection in order, and each before any read shows its change.
-    As in Apache, the events between two connections are lost."""
+    A new connection begins with a catch-up, which may repeat events and has no order, but shows no outdated item."""
 
     # The place of an event in its step, and how far the step is ahead of the item.
     KINDS = {"NodeCreated": (0, 0), "NodeDataChanged": (1, 0), "NodeDeleted": (2, 1)}
@@ -83,6 +83,7 @@ class Persistent(Checker):
         super().__init__(checked)
         self.last = -1  # the number of the newest event: three times its step, plus its place
         self.is_continuous = False  # the connection has lasted since `last`
+        self.catches_up_from = None  # the newest known step at a disconnection, until a read on the new connection
         self.asked_after = -1
         self.is_read_valid = False
 
@@ -91,11 +92,17 @@ class Persistent(Checker):
         if kind == "Disconnected":
             # The response to a pending read may be from either connection.
             self.is_continuous = self.is_read_valid = False
+            self.catches_up_from = self.last // 3
             return
         parent, _, item = path.rpartition("/")
         self.require(kind in self.KINDS and parent == ITEMS and item.isdigit(), "a spurious event")
         place, ahead = self.KINDS[kind]
         number = 3 * (int(item) + ahead) + place
+        if self.catches_up_from is not None:
+            self.require(ahead or int(item) >= self.catches_up_from, "a catch-up is out of order with the earlier events")
+            self.last = max(self.last, number)
+            self.checked["persistent events after a reconnect"] += 1
+            return
         self.require(number > self.last, "an event is repeated, out of order, or comes after the data")
         self.require(number == self.last + 1 or not self.is_continuous, "an event is lost")
         self.last, self.is_continuous = number, True
@@ -111,4 +118,4 @@ class Persistent(Checker):
         if self.is_continuous and self.is_read_valid:
             self.require(self.last >= due, "an event is lost, or comes after the data")
         elif self.is_read_valid:
-            self.last, self.is_continuous = due, True
+            self.last, self.is_continuous, self.catches_up_from = max(self.last, due), True, None
