@@ -102,7 +102,8 @@ fn purge_steps_are_paced_and_keep_up_with_a_log_that_is_never_idle() {
                 }
             }
             let history = rig.disk.history();
-            let is_piece = |line: &String| line.starts_with("free") || line.starts_with("remove log");
+            let is_piece =
+                |line: &String| line.starts_with("free") || line.starts_with("remove log") && line.contains(".purged");
             pieces.extend(history[seen..].iter().filter(|line| is_piece(line)).map(|_| now));
             seen = history.len();
             now = now + Duration::from_micros(frame_micros);
