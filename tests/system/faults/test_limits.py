@@ -85,7 +85,9 @@ def fill_disks(ensemble, disks):
 def test_each_limit_in_turn(cgroup, mount, new_ensemble, shards):
     disks = [mount("ext4", 4096) for _ in range(3)]
     folders = {number: f"{disk}/data" for number, disk in enumerate(disks, 1)}
-    ensemble = limited_ensemble(cgroup, new_ensemble, thread_keys(shards) if shards else {}, folders=folders)
+    # With purging, the members would reuse the space of their own files, and the disks would never fill.
+    config = {"autopurge.purgeInterval": 0} | (thread_keys(shards) if shards else {})
+    ensemble = limited_ensemble(cgroup, new_ensemble, config, folders=folders)
 
     def reach_memory_limit(message):
         leader = ensemble[ensemble.start()]
