@@ -125,13 +125,13 @@ class MetadataStore(Pulsar):
         return json.loads(self.site.wait("the store answers", lambda: self.work.read(f"/entry-{entry}")))
 
 
-class MetadataStoreWithoutKey(MetadataStore):
-    config = {}
+class MetadataStoreWithoutCatchUp(MetadataStore):
+    config = {"zoo.watchCatchUp": "false"}
 
 
-@pytest.mark.parametrize("application", [MetadataStore, MetadataStoreWithoutKey])
+@pytest.mark.parametrize("application", [MetadataStore, MetadataStoreWithoutCatchUp])
 def test_caches_after_a_rolling_restart(cleanup, tmp_path, application):
-    """Each entry changes only once, so no later event repairs it. Without the key, some stay stale."""
+    """Each entry changes only once, so no later event repairs it. Without the catch-up, some stay stale."""
     store, entries, old, new = deploy(cleanup, application, tmp_path, "zoo"), range(1800), [0, [0], True], [1, [1], False]
     site, ensemble = store.site, store.site.ensemble
 
@@ -156,7 +156,8 @@ def test_caches_after_a_rolling_restart(cleanup, tmp_path, application):
         assert client.create("/entry-mark-5", b"1").err == OK
     site.wait("the last event has arrived", lambda: store.cached("mark-5")[0] == 1, 60)
     count_stale = lambda: sum(store.cached(entry) != new for entry in entries)
-    if store.config:
+    catches_up = application is MetadataStore
+    if catches_up:
         site.wait("no entry is stale", lambda: count_stale() == 0, 20)  # values are read again in the background
     print(f"{(stale := count_stale())} of {len(entries)} entries are stale")
-    assert (stale == 0) == bool(store.config)
+    assert (stale == 0) == catches_up
