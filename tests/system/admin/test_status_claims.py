@@ -25,6 +25,18 @@ def table(*addresses, options=()):
     return zoo_server("status", "--timeout", "30s", *options, "--server", ",".join(addresses)).stdout
 
 
+def admitted(server):
+    """A client of a server with a limit on connections."""
+
+    def connect():
+        try:
+            return Client(server)
+        except (Gone, OSError):  # The connection of an earlier question may still count.
+            return None
+
+    return wait_for("a client", connect)
+
+
 def certificates(folder, *options, **more):
     """The keys of a TLS port, and the options of its client."""
     zoo_server("certs", "127.0.0.1", "operator", "--out", folder, *options, check=True, **more)
@@ -55,13 +67,7 @@ def test_tls_is_blamed_only_on_a_tls_port(start_server, tmp_path, kind):
     answer = status(f"127.0.0.1:{server.secure_port}")
     assert answer["verdict"] == "unknown" and "requires TLS" in answer["servers"][0]["reason"], answer
 
-    def connect():
-        try:
-            return Client(server)
-        except (Gone, OSError):  # The connection of an earlier question may still count.
-            return None
-
-    with wait_for("a first client", connect), wait_for("a second client", connect):
+    with admitted(server), admitted(server):
         answer = status(server.address)
         assert answer["verdict"] == "unknown" and "TLS" not in answer["servers"][0]["reason"], answer
 
@@ -209,13 +215,7 @@ def test_a_new_backup_has_no_line_about_what_is_unknown(start_server, tmp_path):
 def test_a_server_that_is_full_of_connections_is_degraded(start_admin):
     server = start_admin({"maxCnxns": 2, "fsync.warningthresholdms": 600_000})
 
-    def connect():
-        try:
-            return Client(server)
-        except (Gone, OSError):  # The connection of an earlier question may still count.
-            return None
-
-    with wait_for("a first client", connect), wait_for("a second client", connect):
+    with admitted(server), admitted(server):
         answer = status(admin_address(server))
         assert answer["verdict"] == "degraded" and answer["servers"][0]["warning_names"] == ["connections_full"], answer
         assert "too many connections" in status(server.address)["servers"][0]["reason"]
