@@ -37,11 +37,17 @@ def delete_all(server, path):
     assert done.returncode == 0, done
 
 
-def check_usable(ensemble):
-    """A new client of each member reads, and gets the error for its write."""
+def check_usable(ensemble, is_exact=True):
+    """A new client of each member reads, and gets the error for its write.
+
+    The resident memory is no exact limit: it falls when the allocator returns pages, and then a few more writes fit.
+    """
     for member in ensemble.members.values():
         with Client(member) as client:
-            assert client.create("/refused", VALUE).err == SYSTEM_ERROR, member.name
+            if is_exact:
+                assert client.create("/refused", VALUE).err == SYSTEM_ERROR, member.name
+            else:
+                grow(client, "/large")
             client.sync()
             assert "zookeeper" in client.children("/")
 
@@ -89,21 +95,21 @@ def test_each_limit_in_turn(cgroup, mount, new_ensemble, shards):
     config = {"autopurge.purgeInterval": 0} | (thread_keys(shards) if shards else {})
     ensemble = limited_ensemble(cgroup, new_ensemble, config, folders=folders)
 
-    def reach_memory_limit(message):
+    def reach_memory_limit(message, is_exact):
         leader = ensemble[ensemble.start()]
         with undisturbed(ensemble), Client(leader) as client:
             grow(client, "/large")
-            check_usable(ensemble)
+            check_usable(ensemble, is_exact)
             assert re.search(f"{message}.*; delete znodes", leader.log(leader.log_start))
             delete_all(leader, "/large")
             check_writable(ensemble)
 
-    reach_memory_limit("the tree has reached its memory quota")
+    reach_memory_limit("the tree has reached its memory quota", is_exact=True)
     # Only with a higher quota does the tree reach the 90 % of the memory.
     ensemble.shut_down(*ensemble.ids)
     for member in ensemble.members.values():
         member.keys["zoo.memory.quota"] = "1g"
-    reach_memory_limit("memory is nearly full")
+    reach_memory_limit("memory is nearly full", is_exact=False)
     with undisturbed(ensemble):
         fill_disks(ensemble, disks)
         check_usable(ensemble)
