@@ -362,6 +362,7 @@ def test_a_long_write_gets_its_segment_or_is_refused_alone(new_ensemble, start_s
 
 @full
 @pytest.mark.ext4
+@pytest.mark.timeout(1800)
 @pytest.mark.parametrize(
     ("megabytes", "size", "window", "znodes"), [pytest.param(256, 100, 1, 1, id="lone"), pytest.param(2048, MIB // 8, 16, 1024, id="large")]
 )
