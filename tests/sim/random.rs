@@ -6,10 +6,9 @@ pub use zoo_core::random::{Random, mix};
 /// A non-cryptographic hash for comparing bytes.
 pub fn fingerprint(bytes: &[u8]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64 ^ bytes.len() as u64;
-    let mut chunks = bytes.chunks_exact(8);
-    for chunk in &mut chunks {
-        let word = chunk.iter().fold(0_u64, |word, byte| (word << 8) | u64::from(*byte));
-        hash = mix(hash ^ word);
+    let (words, rest) = bytes.as_chunks();
+    for word in words {
+        hash = mix(hash ^ u64::from_be_bytes(*word));
     }
-    chunks.remainder().iter().fold(hash, |hash, byte| mix(hash ^ u64::from(*byte)))
+    rest.iter().fold(hash, |hash, byte| mix(hash ^ u64::from(*byte)))
 }

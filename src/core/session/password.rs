@@ -39,12 +39,12 @@ const MASK: u64 = (1 << 48) - 1;
 pub fn password(session: SessionId) -> Password {
     let mut state = ((session.0 ^ SECRET).cast_unsigned() ^ MULTIPLIER) & MASK;
     let mut password = [0; PASSWORD_LEN];
-    for word in password.chunks_exact_mut(4) {
+    for word in password.as_chunks_mut().0 {
         state = state.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & MASK;
         // Java's `Random.nextBytes` takes the upper 32 bits of the 48-bit state, and emits the lowest byte first.
         let mut bytes = u32::try_from(state >> 16).expect("48 bits without the lower 16 are 32").to_be_bytes();
         bytes.reverse();
-        word.copy_from_slice(&bytes);
+        *word = bytes;
     }
     password
 }

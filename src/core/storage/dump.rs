@@ -152,7 +152,7 @@ pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_
 /// Finds the first frame header after `offset` that belongs to this segment. Returns the header's log id and its
 /// position in the log.
 fn next_frame(bytes: &[u8], offset: usize, sequence: u64, log_id: Option<u64>) -> Option<(u64, Position)> {
-    bytes.chunks_exact(BLOCK_LEN).enumerate().skip(offset / BLOCK_LEN + 1).find_map(|(index, block)| {
+    bytes.as_chunks::<BLOCK_LEN>().0.iter().enumerate().skip(offset / BLOCK_LEN + 1).find_map(|(index, block)| {
         let header = FrameHeader::decode(block)?;
         let fits = header.sequence == sequence
             && header.block as usize == index

@@ -45,7 +45,7 @@ impl Sum {
 /// Converts a znode's `digest` to the ASCII variant.
 #[cold]
 pub(super) fn to_ascii(digest: u32, path: &str, data: &[u8], stat: &StatPersisted) -> u32 {
-    let (mut ascii, mut len) = (SmallVec::<[u8; 256]>::from_slice(path.as_bytes()), 0);
+    let (mut ascii, mut len) = (SmallVec::<u8, 256>::from(path.as_bytes()), 0);
     let bytes = ascii.as_mut_slice();
     for byte in path.bytes() {
         bytes[len] = if byte.is_ascii() { byte } else { b'?' };
@@ -84,12 +84,12 @@ pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
     let mut bytes = [0; STAT_LEN];
     let (longs, rest) = bytes.split_at_mut(40);
     let numbers = [stat.czxid.0, stat.mzxid.0, stat.pzxid.0, stat.ctime.0, stat.mtime.0];
-    for (slot, number) in longs.chunks_exact_mut(8).zip(numbers) {
-        slot.copy_from_slice(&number.to_be_bytes());
+    for (slot, number) in longs.as_chunks_mut().0.iter_mut().zip(numbers) {
+        *slot = number.to_be_bytes();
     }
     let (ints, owner) = rest.split_at_mut(12);
-    for (slot, number) in ints.chunks_exact_mut(4).zip([stat.version, stat.cversion, stat.aversion]) {
-        slot.copy_from_slice(&number.to_be_bytes());
+    for (slot, number) in ints.as_chunks_mut().0.iter_mut().zip([stat.version, stat.cversion, stat.aversion]) {
+        *slot = number.to_be_bytes();
     }
     owner.copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
     let mut hasher = Hasher::new_with_initial(prefix_crc);

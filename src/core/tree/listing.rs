@@ -9,7 +9,7 @@ use super::znode::{ChildName, Listed, Znode};
 use crate::ids::SessionId;
 
 /// The paths of one portion.
-pub type Portion<'v> = SmallVec<[&'v SharedStr; 192]>;
+pub type Portion<'v> = SmallVec<&'v SharedStr, 192>;
 
 /// Portions with equal stamps have the same paths in the same order. If they are children, each also has the same ACL
 /// and the same type.

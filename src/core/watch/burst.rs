@@ -76,12 +76,11 @@ impl ByMode {
     /// Adds the events of a path. A one-shot data watch gets only the path's first data event, and a one-shot child
     /// watch only its first child event.
     fn with(mut self, path: &Touched) -> Self {
-        let first = |events: Events| events & events.wrapping_neg();
         let mut add = |mode: Modes, events: Events| self.0[mode.trailing_zeros() as usize] |= events;
-        add(DATA_ONCE, first(path.data));
+        add(DATA_ONCE, path.data.isolate_lowest_one());
         add(DATA_PERSISTENT, path.data);
         add(DATA_RECURSIVE, path.data | path.below);
-        add(CHILD_ONCE, first(path.child));
+        add(CHILD_ONCE, path.child.isolate_lowest_one());
         add(CHILD_PERSISTENT, path.child);
         self
     }
@@ -293,7 +292,7 @@ impl Burst {
             fired.steps += (run.len() - 1) * watchers.words().len() / 8;
             let by_mode = run.iter().fold(ByMode::default(), ByMode::with);
             if fired.collect(watchers, &by_mode, &mut self.received) & first.spent() != 0 {
-                let slots: SmallVec<[PathSlot; 8]> = run.iter().map(|touched| touched.slot).collect();
+                let slots: SmallVec<PathSlot, 8> = run.iter().map(|touched| touched.slot).collect();
                 table.spend(&slots, first.spent());
                 slots.iter().for_each(|slot| table.paths.release_if_unwatched(*slot));
             }

@@ -557,7 +557,7 @@ impl WatchTable {
         if watched.slots.len() > 2 * watched.live as usize + STALE_SLACK {
             watched.slots.sort_unstable();
             let mut last = None;
-            watched.slots.retain(|&mut slot| {
+            watched.slots.retain(|&slot| {
                 let is_new = last.replace(slot) != Some(slot);
                 is_new && self.paths.watchers(PathSlot(slot)).modes(watcher) != 0
             });

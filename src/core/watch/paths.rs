@@ -99,7 +99,9 @@ impl Paths {
         let blocks = path.len().saturating_sub(1) / BLOCK;
         let mut state = 0;
         path.as_bytes()
-            .chunks_exact(BLOCK)
+            .as_chunks::<BLOCK>()
+            .0
+            .iter()
             .take(blocks)
             .map(|block| {
                 state = self.hasher.hash_one((state, block));

@@ -64,7 +64,7 @@ pub struct UncheckedWatch {
 
 /// One watcher's watches. It may have tens of thousands, and remove them one by one. The number is a watch's place
 /// in the order of the requests.
-type ByPath = BTreeMap<Box<str>, SmallVec<[(usize, WatchList, Zxid); 1]>>;
+type ByPath = BTreeMap<Box<str>, SmallVec<(usize, WatchList, Zxid), 1>>;
 
 /// The unchecked watches of all watchers of a table.
 #[derive(Clone, Debug, Default)]
@@ -105,7 +105,7 @@ impl UncheckedWatches {
     pub fn take(&mut self, watcher: Watcher) -> Vec<UncheckedWatch> {
         let (watches, bytes_used) = self.by_watcher.remove(&watcher).unwrap_or_default();
         self.bytes -= bytes_used;
-        let at = |(path, lists): (Box<str>, SmallVec<_>)| {
+        let at = |(path, lists): (Box<str>, SmallVec<_, _>)| {
             lists.into_iter().map(move |(place, list, seen)| (place, UncheckedWatch { path: path.clone(), list, seen }))
         };
         let mut placed: Vec<_> = watches.into_iter().flat_map(at).collect();

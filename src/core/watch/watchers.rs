@@ -8,7 +8,7 @@ use smallvec::SmallVec;
 use super::{ALL, IN_DATA, MODE_BITS, Modes, Watcher};
 
 /// A list that stores up to four words inline, and is as large as a `Vec`.
-pub(super) type Words = SmallVec<[u32; 4]>;
+pub(super) type Words = SmallVec<u32, 4>;
 
 /// Frees most of the unused capacity of a list that is less than a quarter full.
 pub(super) fn shrink(words: &mut Words) {
@@ -38,7 +38,7 @@ impl PartialEq for Watchers {
 }
 
 impl Watchers {
-    pub(super) const NONE: Self = Self { words: Words::new_const(), modes: 0, in_data: 0 };
+    pub(super) const NONE: Self = Self { words: Words::new(), modes: 0, in_data: 0 };
 
     #[inline]
     pub(super) const fn has_data_watch(&self) -> bool {

@@ -78,7 +78,7 @@ impl Reservation {
         let resized = |total: usize| {
             (total - self.bytes).checked_add(bytes).filter(|total| is_exempt || *total <= limit.load(Ordering::Relaxed))
         };
-        reserved.fetch_update(Ordering::Relaxed, Ordering::Relaxed, resized).map_err(|_| TooLarge)?;
+        reserved.try_update(Ordering::Relaxed, Ordering::Relaxed, resized).map_err(|_| TooLarge)?;
         self.bytes = bytes;
         Ok(())
     }

@@ -151,7 +151,7 @@ fn members(folder: &std::path::Path) -> Vec<Options> {
     let reserve =
         |_| Box::leak(Box::new(PortReservation::new([127, 0, 0, 1].into()).expect("a free port"))).address().port();
     let ports: Vec<_> = (0..6).map(reserve).collect();
-    let members = ports.chunks_exact(2).zip(1..).map(|(ports, id)| {
+    let members = ports.as_chunks::<2>().0.iter().zip(1..).map(|(ports, id)| {
         let addresses = vec![PeerAddress { quorum: host(ports[0]), election: host(ports[1]) }];
         let peer_type = PeerType::Participant;
         (ServerId(id), Member { id: ServerId(id), addresses, peer_type, client: None, secure_client: None })

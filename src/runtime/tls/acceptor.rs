@@ -15,6 +15,7 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
+use super::crypto;
 use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
@@ -114,7 +115,7 @@ fn suite_name(suite: &SupportedCipherSuite) -> String {
 
 /// The crypto provider for both sides of a connection.
 pub(super) fn served_provider() -> CryptoProvider {
-    CryptoProvider { cipher_suites: offered_suites().to_vec(), ..ring::default_provider() }
+    CryptoProvider { cipher_suites: offered_suites().to_vec(), ..crypto::provider() }
 }
 
 /// Restricts `provider` to the named cipher suites, if any are given.

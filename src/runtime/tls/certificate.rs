@@ -13,9 +13,9 @@ use std::net::IpAddr;
 use bcder::decode::Content;
 use bcder::{BitString, Captured, Oid, Tag};
 use bytes::Bytes;
-use rustls::crypto::ring;
 use rustls::pki_types::UnixTime;
 
+use super::crypto;
 use super::der::{self, Decoded, DerError, Reader};
 
 // The object identifiers of extensions.
@@ -177,7 +177,7 @@ impl Signer {
     }
 
     pub(super) fn has_signed(&self, signed: &[u8], algorithm: &[u8], signature: &[u8]) -> bool {
-        ring::default_provider().signature_verification_algorithms.all.iter().any(|candidate| {
+        crypto::provider().signature_verification_algorithms.all.iter().any(|candidate| {
             candidate.signature_alg_id().as_ref() == algorithm
                 && candidate.public_key_alg_id().as_ref() == &self.key_algorithm[..]
                 && candidate.verify_signature(&self.key, signed, signature).is_ok()

@@ -11,12 +11,12 @@ use bcder::{BitString, Mode, OctetString, Tag};
 use bytes::Bytes;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 
 use super::certificate::Certificate;
+use super::crypto;
 use super::der::{self, Algorithm};
 use super::error::TlsError;
 use super::trust::{Role, check_purpose};
@@ -119,7 +119,7 @@ fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, TlsError
     let is_curve = number.is_some();
     let key = number.map_or(key, |number| with_public_key(&number, &own));
     let wrong_key = || TlsError::Certificate("it belongs to another key".to_owned());
-    let key = match ring::default_provider().key_provider.load_private_key(key) {
+    let key = match crypto::provider().key_provider.load_private_key(key) {
         Ok(key) => key,
         // For an EC key, `with_public_key` has combined our private key with the certificate's public key. Loading
         // fails if the two are not a pair, so an error means that the certificate belongs to another key.

@@ -14,6 +14,7 @@
 //! | `current` | lets a reload replace the keys |
 //! | [`certificate`] | parses certificates and formats their subjects (RFC 2253) |
 //! | `names` | the hosts that a certificate is for |
+//! | [`crypto`] | chooses the library for cryptography |
 //! | [`der`] | helps to read DER, the encoding of certificates and keys |
 //!
 //! This module uses no sockets or files: `server` transfers the bytes, and `config` reads the key stores.
@@ -22,6 +23,7 @@ pub mod acceptor;
 pub mod certificate;
 pub mod connector;
 mod crl;
+pub mod crypto;
 mod current;
 pub mod der;
 mod error;

@@ -10,7 +10,6 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rustls::client::ResolvesClientCert;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer, ServerName, UnixTime};
 use rustls::sign::CertifiedKey;
 use rustls::{
@@ -91,7 +90,7 @@ impl ServerCertVerifier for Anybody {
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        ring::default_provider().signature_verification_algorithms.supported_schemes()
+        crypto::provider().signature_verification_algorithms.supported_schemes()
     }
 }
 
@@ -100,7 +99,7 @@ fn client(shown: Option<(&str, &str)>, protocol: Protocol) -> ClientConnection {
         Protocol::Tls12 => &[&rustls::version::TLS12],
         Protocol::Tls13 => &[&rustls::version::TLS13],
     };
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(crypto::provider());
     let shown = shown.map(|(certificate, own_key)| {
         let key = provider.key_provider.load_private_key(key(own_key)).expect("a key");
         Arc::new(CertifiedKey::new(certificates(certificate), key))

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key};
 use rustls::pki_types::{AlgorithmIdentifier, CertificateDer, SubjectPublicKeyInfoDer, TrustAnchor, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -28,6 +28,7 @@ use rustls::{
 use webpki::{EndEntityCert, KeyUsage};
 
 use super::certificate::{Certificate, unix_seconds};
+use super::crypto;
 use super::revocation::Revocation;
 
 /// The size of all certificates of a peer, as in Java (`jdk.tls.maxHandshakeMessageSize`).
@@ -123,7 +124,7 @@ impl Trust {
 
     /// A verifier outside of any handshake. `None` if a certificate is invalid.
     pub fn of(trusted: Trusted) -> Option<Self> {
-        Self::new(trusted, true, Arc::new(ring::default_provider())).ok()
+        Self::new(trusted, true, Arc::new(crypto::provider())).ok()
     }
 
     /// When the revocation list that expires first was issued, and when it expires, in Unix time. The lists of a CA that

@@ -56,7 +56,7 @@ pub(super) fn file() -> Option<PathBuf> {
 }
 
 /// Saves the lines without secrets. The file is private, because they have the data of znodes. Errors are ignored.
-pub(super) fn save(typed: &FileHistory, config: Config, file: &Path) {
+pub(super) fn save(typed: &FileHistory, config: &Config, file: &Path) {
     let mut saved = FileHistory::with_config(config);
     for text in typed.iter().filter(|text| is_public(&line::split(text).words)) {
         let _ = saved.add(text);

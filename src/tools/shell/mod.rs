@@ -145,7 +145,7 @@ impl Shell {
         let config = Config::builder().completion_type(CompletionType::List).auto_add_history(false);
         // Turn off bracketed paste. With it, the editor would return several pasted lines as one command.
         let config = config.bracketed_paste(false).max_history_size(HISTORY_LINES_MAX)?.build();
-        let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config)?;
+        let mut editor: Editor<Completer, FileHistory> = Editor::with_config(config.clone())?;
         editor.set_helper(Some(Completer::new(Arc::clone(&self.client), Arc::clone(&self.screen))));
         // Treat Ctrl-@ as the end of input, because Ctrl-D can arrive as Ctrl-@. This happens when a script sends
         // Ctrl-D between two input lines, while the terminal is not in raw mode.
@@ -178,7 +178,7 @@ impl Shell {
             }
         }
         if let Some(file) = &history_file {
-            history::save(editor.history(), config, file);
+            history::save(editor.history(), &config, file);
         }
         Ok(())
     }

@@ -77,6 +77,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[expect(clippy::little_endian_bytes, reason = "Windows writes UTF-16 that way")]
     fn each_line_end_counts_once() {
         let text = "\u{feff}ä\r\n\r\nb\rc\n\n\u{10a}";
         let utf_16: Vec<_> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();

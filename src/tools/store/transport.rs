@@ -38,7 +38,7 @@ impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let allows_http = allows_http.is_some_and(|it| ["1", "true", "on", "yes", "y"].contains(&&*it.to_lowercase()));
-        let tls = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+        let tls = ClientConfig::builder_with_provider(Arc::new(zoo_runtime::tls::crypto::provider()));
         let tls = tls.with_safe_default_protocol_versions().expect("ring supports the default versions");
         // Plain HTTP needs no roots, so only a request with TLS fails without them.
         let (tls, has_roots) = match tls.clone().with_native_roots() {

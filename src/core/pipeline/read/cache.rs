@@ -29,7 +29,7 @@ pub(super) struct Encoded {
     /// The bytes of the names that the filter has left out.
     pub(super) omitted: usize,
     /// The distinct ACLs that must allow the client to read.
-    pub(super) acls: SmallVec<[AclId; 4]>,
+    pub(super) acls: SmallVec<AclId, 4>,
 }
 
 impl Encoded {

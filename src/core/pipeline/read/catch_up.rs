@@ -279,7 +279,7 @@ impl CatchUp {
 }
 
 /// The ACLs that decide on an event together.
-type Guards<'a> = SmallVec<[&'a Arc<AclEntry>; 8]>;
+type Guards<'a> = SmallVec<&'a Arc<AclEntry>, 8>;
 
 fn may_read(answer: &Answer<'_>, acl: &Arc<AclEntry>) -> bool {
     answer.check_cache.check(acl, Perms::READ, answer.requester.identities, answer.options).is_ok()

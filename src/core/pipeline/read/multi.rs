@@ -290,6 +290,6 @@ fn end_midway(draft: &mut Draft<'_>) -> ReadError {
 /// Prefetches the znodes of the next operations.
 fn prefetch(view: &View, rest: &[u8]) {
     let reads = operations(&rest[..rest.len().min(PREFETCHED_BYTES)]).take(AHEAD_MAX).filter_map(Read::of);
-    let reads: SmallVec<[_; AHEAD_MAX]> = reads.collect();
+    let reads: SmallVec<_, AHEAD_MAX> = reads.collect();
     view.prefetching(reads.iter().map(Read::path)).for_each(drop);
 }

@@ -36,7 +36,7 @@ struct Written {
     paths: usize,
     names: usize,
     /// The ACLs of the children that a filter has looked at.
-    acls: SmallVec<[AclId; 4]>,
+    acls: SmallVec<AclId, 4>,
 }
 
 /// Where the name begins in the path of a child of `parent`.

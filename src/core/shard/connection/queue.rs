@@ -47,7 +47,7 @@ pub(crate) enum Queued {
         received: Instant,
     },
     /// A read that waits for the connection's earlier writes. `promised` is the memory that is set aside for its response.
-    Read { xid: Xid, op: OpCode, body: SmallVec<[u8; 64]>, promised: usize, received: Instant },
+    Read { xid: Xid, op: OpCode, body: SmallVec<u8, 64>, promised: usize, received: Instant },
     /// A finished response that waits for earlier requests.
     Response { header: RequestHeader, frame: Box<[u8]>, received: Instant },
 }

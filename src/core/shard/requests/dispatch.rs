@@ -83,7 +83,7 @@ impl Shard {
         } else if let Admitted::Read(promised) = admitted
             && !connection.queue.is_empty()
         {
-            connection.queue.push(Queued::Read { xid, op, body: SmallVec::from_slice(body), promised, received });
+            connection.queue.push(Queued::Read { xid, op, body: SmallVec::from(body), promised, received });
             if promised > 0 {
                 connection.account_buffers();
             }

@@ -382,7 +382,7 @@ fn read_numbers(disk: &SimDisk, zxid: Zxid) -> Vec<i64> {
     let mut reader = SnapshotReader::open(&mut disk, zxid).expect("a valid snapshot");
     let mut numbers = Vec::new();
     while let Some(frame) = reader.next_frame(&mut disk).expect("a valid snapshot") {
-        numbers.extend(frame.payload().chunks_exact(8).map(|bytes| i64::from_be_bytes(bytes.try_into().expect("8"))));
+        numbers.extend(frame.payload().as_chunks().0.iter().copied().map(i64::from_be_bytes));
     }
     reader.close(&mut disk);
     numbers

@@ -162,7 +162,7 @@ impl Batch {
             *end += len;
         }
         let known = FRAME_HEADER_LEN + sectors.len() * SECTOR_LEN;
-        sectors.extend(bytes[known..*end].chunks_exact(SECTOR_LEN).map(crc32fast::hash));
+        sectors.extend(bytes[known..*end].as_chunks::<SECTOR_LEN>().0.iter().map(|sector| crc32fast::hash(sector)));
     }
 
     /// Completes the frame and its CRCs. Returns its bytes and the position after it.

@@ -364,7 +364,7 @@ pub(super) fn frame_headers(
     log_id: u64,
     sequence: u64,
 ) -> impl Iterator<Item = (u64, bool)> {
-    segment.chunks_exact(BLOCK_LEN).enumerate().skip(at / BLOCK_LEN + 1).filter_map(move |(index, block)| {
+    segment.as_chunks::<BLOCK_LEN>().0.iter().enumerate().skip(at / BLOCK_LEN + 1).filter_map(move |(index, block)| {
         // This also visits blocks of client data, but a client cannot make such a block look like a frame header. A
         // header must contain the log id, which is random and never sent over the network.
         let header = FrameHeader::decode(block)?;

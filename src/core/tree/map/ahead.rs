@@ -84,7 +84,7 @@ mod tests {
         }
 
         fn hash(key: &u64, seed: u64) -> u64 {
-            hash_bytes(seed, &key.to_le_bytes())
+            hash_bytes(seed, &key.to_be_bytes())
         }
 
         fn matches(&self, key: &u64) -> bool {

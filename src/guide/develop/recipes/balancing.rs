@@ -11,7 +11,7 @@ static WORKERS: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
 /// Uses the last known list, so it never waits for the ensemble.
 fn send_requests() {
-    for turn in 0_usize.. {
+    for turn in 0..usize::MAX {
         match WORKERS.lock().expect("no thread panics").as_slice() {
             [] => println!("no workers"),
             workers => println!("request to {}", workers[turn % workers.len()]),

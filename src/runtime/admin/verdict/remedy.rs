@@ -84,7 +84,7 @@ impl Ensemble<'_> {
             return Some(own.remedy.clone());
         };
         let is_cause = |warning| matches!(warning, &Warning::DiskFull | &Warning::CredentialsRejected);
-        Some(advice).filter(|_| !health.warnings.iter().any(is_cause))
+        (!health.warnings.iter().any(is_cause)).then_some(advice)
     }
 
     /// A member needs the election ports while it lacks votes, and then the leader's quorum port.

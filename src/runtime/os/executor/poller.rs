@@ -142,7 +142,7 @@ impl Poller {
 pub fn connect(address: SocketAddr) -> io::Result<TcpStream> {
     let kind = Type::STREAM.nonblocking().cloexec();
     let socket = Socket::new(Domain::for_address(address), kind, Some(Protocol::TCP))?;
-    socket.set_nodelay(true)?;
+    socket.set_tcp_nodelay(true)?;
     socket.set_linger(Some(Duration::ZERO))?;
     match socket.connect(&address.into()) {
         Ok(()) => {}

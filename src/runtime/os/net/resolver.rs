@@ -220,7 +220,15 @@ fn reverse_blocking(address: IpAddr) -> Option<String> {
     // SAFETY: `address` is a socket address of the given length, and `buffer` has `NI_MAXHOST` bytes. Both outlive the
     // call. A null pointer with length 0 asks for no service name.
     let code = unsafe {
-        libc::getnameinfo(address.as_ptr(), address.len(), buffer, libc::NI_MAXHOST, no_service, 0, libc::NI_NAMEREQD)
+        libc::getnameinfo(
+            address.as_ptr().cast(),
+            address.len(),
+            buffer,
+            libc::NI_MAXHOST,
+            no_service,
+            0,
+            libc::NI_NAMEREQD,
+        )
     };
     let name = CStr::from_bytes_until_nul(&name).ok().filter(|_| code == 0)?;
     name.to_str().ok().map(str::to_owned)

@@ -63,7 +63,7 @@ impl Stream {
 
     fn new(socket: Socket, peer: SocketAddr) -> Self {
         // Ignore errors: this call fails if the connection was already reset, and the first read reports that.
-        let _ = SockRef::from(&socket).set_nodelay(true);
+        let _ = SockRef::from(&socket).set_tcp_nodelay(true);
         open_sockets::register(socket.as_fd().as_raw_fd());
         Self { socket, peer, reading: Cell::new(false), writing: Cell::new(false) }
     }

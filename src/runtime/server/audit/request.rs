@@ -1,6 +1,6 @@
 //! Decodes the audited parts of a request and of its response (Apache's `AuditHelper`). A znode's data is never copied.
 
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use zoo_core::tree::Change;
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::ReplyHeader;
@@ -15,7 +15,7 @@ use zoo_core::wire::watch_event::EventType;
 use super::schema::{Operation, Outcome};
 
 /// The operations of one request. Each operation becomes one line of the audit log.
-pub(super) type Operations = SmallVec<[Operation; 1]>;
+pub(super) type Operations = SmallVec<Operation, 1>;
 
 /// Decodes the operations to audit from a request. Returns `None` if such requests are not audited.
 pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
@@ -39,7 +39,7 @@ pub(super) fn operations(op: OpCode, body: &[u8]) -> Option<Operations> {
         },
         Audited::No => return None,
     };
-    Some(smallvec![operation])
+    Some([operation].into())
 }
 
 fn part_of_multi(part: MultiOp<'_>) -> Option<Operation> {
@@ -71,7 +71,7 @@ pub(super) fn conclude(op: OpCode, operations: &mut Operations, header: ReplyHea
         Ok(true) => Outcome::Success,
         Ok(false) => {
             if op == OpCode::MULTI {
-                *operations = smallvec![Operation::Multi];
+                *operations = [Operation::Multi].into();
             }
             Outcome::Failure
         }

@@ -37,7 +37,7 @@ fn issue(params: CertificateParams, issuer: &Holder) -> Holder {
 
 fn trusting(root: &Holder, revocation: Option<Arc<Revocation>>) -> Trust {
     let trusted = Trusted { certificates: vec![root.der().clone()], revocation };
-    Trust::new(trusted, true, Arc::new(ring::default_provider())).unwrap()
+    Trust::new(trusted, true, Arc::new(crypto::provider())).unwrap()
 }
 
 /// The middle of a year.

@@ -128,7 +128,7 @@ impl Rules {
                 Transfer { log, last, is_snapshot: false, records: after(to) }
             }
             SyncPlan::Snap => {
-                let (log, last) = (Log::from_slice(committed), history.last_processed());
+                let (log, last) = (Log::from(committed), history.last_processed());
                 Transfer { log, last, is_snapshot: true, records: Log::new() }
             }
         }

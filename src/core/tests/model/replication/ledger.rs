@@ -87,7 +87,7 @@ impl Ledger {
         });
         self.check(is_continued, Violation::SecondTimeline);
         if self.is_latest(term) {
-            self.timeline = Some((term, Log::from_slice(history)));
+            self.timeline = Some((term, Log::from(history)));
         }
         self.established = self.established.with(term);
         for record in history {

@@ -90,4 +90,4 @@ impl Record {
     }
 }
 
-pub(super) type Log = SmallVec<[Record; 4]>;
+pub(super) type Log = SmallVec<Record, 4>;

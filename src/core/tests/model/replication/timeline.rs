@@ -53,7 +53,7 @@ impl Rules {
         let data = &mut state.members[member].data;
         let before = Epochs { accepted: data.accepted, current: data.current, ..Epochs::default() };
         *data = Data {
-            log: Log::from_slice(&[record]),
+            log: Log::from(&[record]),
             last: record.zxid(),
             ancestry: Terms::default().with(record.term),
             ..data_of(before.after_restore(origin, record.zxid()))

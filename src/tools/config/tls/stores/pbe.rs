@@ -2,8 +2,8 @@
 //! appendices B and C), in the variants that keytool and OpenSSL write, including legacy ones.
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockDecryptMut, KeyIvInit};
-use hmac::{Hmac, Mac};
+use aes::cipher::{BlockModeDecrypt, KeyIvInit};
+use hmac::{Hmac, KeyInit, Mac};
 use sha1::{Digest, Sha1};
 use sha2::{Sha224, Sha256, Sha384, Sha512};
 use zoo_runtime::tls::der::{self, Algorithm};
@@ -102,9 +102,9 @@ impl Cipher {
     /// Decrypts `data`. A wrong password nearly always causes invalid padding and thus an error. The padding can be
     /// valid by chance, so the caller must still validate the result.
     fn decrypt(self, key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
-        fn cbc<C: KeyIvInit + BlockDecryptMut>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
+        fn cbc<C: KeyIvInit + BlockModeDecrypt>(key: &[u8], iv: &[u8], data: &[u8]) -> Result<Vec<u8>, StoreError> {
             let cipher = C::new_from_slices(key, iv).map_err(|_| StoreError::Malformed("wrong IV length"))?;
-            cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreError::Password)
+            cipher.decrypt_padded_vec::<Pkcs7>(data).map_err(|_| StoreError::Password)
         }
         match self {
             Self::Aes(128) => cbc::<cbc::Decryptor<aes::Aes128>>(key, iv, data),
@@ -116,7 +116,7 @@ impl Cipher {
                 let cipher = rc2::Rc2::new_with_eff_key_len(key, bits);
                 let cipher = cbc::Decryptor::inner_iv_slice_init(cipher, iv)
                     .map_err(|_| StoreError::Malformed("wrong IV length"))?;
-                cipher.decrypt_padded_vec_mut::<Pkcs7>(data).map_err(|_| StoreError::Password)
+                cipher.decrypt_padded_vec::<Pkcs7>(data).map_err(|_| StoreError::Password)
             }
         }
     }
