@@ -11,13 +11,16 @@ permissions:
 
 jobs:
   build:
-    # This image has Rust, Python and Helm.
+    # This image has Rust and Helm.
     runs-on: ubuntu-24.04
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: src/deploy/release --install-tools
       - uses: actions/upload-artifact@v4
         with:

@@ -19,7 +19,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: cargo install --locked mdbook --version 0.5.2 --no-default-features --features search
+      - run: cargo install --locked mdbook --version 0.5.4 --no-default-features --features search
       - run: mdbook build src
       - uses: actions/upload-artifact@v4
         with:

@@ -36,7 +36,7 @@ jobs:
     timeout-minutes: ${{ (matrix.group == 'full' || matrix.group == 'applications' || matrix.group == 'kernels') && 180 || 45 }}
     container:
       # The tests compare with Debian 12's ZooKeeper. They also need io_uring, mounts, namespaces and control groups.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # /tmp is a volume, because the container's overlay has no disk that could claim FUA.
       options: --privileged --init --cgroupns host --ulimit memlock=-1 --volume /dev:/dev --volume /tmp
     steps:
@@ -49,11 +49,23 @@ jobs:
           key: ${{ matrix.group }}
       - uses: mamba-org/setup-micromamba@v2
         if: matrix.group == 'system' || matrix.group == 'full'
-      # Otherwise the set-up would install Debian's npm, which takes hundreds of packages.
-      - uses: actions/setup-node@v4
-        if: matrix.group == 'lint'
+      - uses: actions/setup-python@v5
         with:
-          node-version: 22
+          python-version: "3.15"
+      - uses: actions/setup-java@v4
+        if: matrix.group == 'system' || matrix.group == 'full' || matrix.group == 'applications'
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: actions/setup-node@v4
+        if: matrix.group == 'lint' || matrix.group == 'full'
+        with:
+          node-version: 26
+      - uses: actions/setup-go@v5
+        if: matrix.group == 'full'
+        with:
+          go-version: "1.27"
+          cache: false
       - run: tests/run ${{ matrix.group }}
       - uses: actions/upload-artifact@v4
         if: failure()
@@ -72,13 +84,16 @@ jobs:
     timeout-minutes: 45
     container:
       # The tools of benches/counts.baseline.
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # The default filter forbids turning off the randomization of addresses.
       options: --security-opt seccomp=unconfined
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.15"
       - run: apt-get update && apt-get install --yes valgrind strace
       - run: benches/counts --quick
 
@@ -91,7 +106,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-      - run: cargo install --locked cargo-deny@0.19.0
+      - run: cargo install --locked cargo-deny@0.22.3
       - run: cargo deny check advisories
 
   miri:

@@ -12,7 +12,7 @@ from artifacts.project import ARCHES, HOST, WORK, Failure, emptied, output_of, r
 PYPI = ("cargo-zigbuild==0.24.1", "ziglang==0.15.2")
 CRATES = {"cargo-about": ("0.9.3", "--features=cli"), "cargo-cyclonedx": ("0.5.10",)}
 
-DEBIAN_ALWAYS = ("build-essential", "git", "python3-venv")
+DEBIAN_ALWAYS = ("build-essential", "git")
 # The RPM takes its files from the Debian package.
 DEBIAN = {"deb": ("debhelper",), "rpm": ("debhelper", "rpm"), "image": ("buildah",)}
 

@@ -8,7 +8,7 @@
 # the user's volume. Without one, Compose would not pass the old container's anonymous volume on.
 
 # BUILD_IMAGE needs Rust and a C compiler. RUNTIME_IMAGE is Debian or Ubuntu, with a glibc that is at least as new.
-ARG BUILD_IMAGE=rust:1.95-bookworm
+ARG BUILD_IMAGE=rust:1.100-bookworm
 ARG RUNTIME_IMAGE=debian:bookworm-slim
 
 # To skip this stage, add `--build-context build=DIRECTORY`, with a directory that contains zoo-server.

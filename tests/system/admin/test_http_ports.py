@@ -34,7 +34,7 @@ ONLY_HTTPS = STORES | {"admin.forceHttps": "true", "fsync.warningthresholdms": 6
 def is_rejected(server, context):
     try:
         fetch(server, LIVE, tls=context)
-    except (ssl.SSLError, ConnectionError, http.client.BadStatusLine):
+    except ssl.SSLError, ConnectionError, http.client.BadStatusLine:
         return True
     return False
 

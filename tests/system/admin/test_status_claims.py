@@ -31,7 +31,7 @@ def admitted(server):
     def connect():
         try:
             return Client(server)
-        except (Gone, OSError):  # The connection of an earlier question may still count.
+        except Gone, OSError:  # The connection of an earlier question may still count.
             return None
 
     return wait_for("a client", connect)

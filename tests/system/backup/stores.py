@@ -12,6 +12,7 @@ import time
 import urllib.parse
 from pathlib import Path
 
+from tests.system import ROOT
 from tests.system.deploy.sandbox import install_conda
 from tests.system.lib.servers import free_port, spawn_child
 from tests.system.lib.wait import wait_for
@@ -31,10 +32,6 @@ def send(port, method, path, body=b"", headers=None):
         return response, response.read()
     finally:
         connection.close()
-
-
-def with_path(folder):
-    return os.environ | {"PATH": f"{folder}:{os.environ['PATH']}"}
 
 
 class Store:
@@ -115,14 +112,13 @@ class Azurite(Store):
     scheme = "az"
 
     def command(self):
-        node = install_conda("node", "nodejs=22")
-        folder = Path(node).parent / "azurite-3.35.0"
+        folder = Path(ROOT, "target/test-tools/azurite-3.38.0")
         program = folder / "node_modules/.bin/azurite-blob"
         if not program.exists():
-            install = ["npm", "install", "--silent", "--ignore-scripts", "--no-audit", "--prefix", folder, "azurite@3.35.0"]
-            subprocess.run(install, env=with_path(node), check=True)
+            install = ["npm", "install", "--silent", "--ignore-scripts", "--no-audit", "--prefix", folder, "azurite@3.38.0"]
+            subprocess.run(install, check=True)
         options = ["--location", "data", "--blobHost", "127.0.0.1", "--blobPort", str(self.port), "--disableTelemetry"]
-        return [f"{node}/node", program, *options], {"AZURITE_ACCOUNTS": f"{USER}:{SECRET}"}
+        return ["node", program, *options], {"AZURITE_ACCOUNTS": f"{USER}:{SECRET}"}
 
     def environment(self, secret=SECRET):
         endpoint = {"AZURE_STORAGE_ENDPOINT": f"http://127.0.0.1:{self.port}/{USER}", "AZURE_ALLOW_HTTP": "true"}
@@ -150,11 +146,10 @@ class FakeGcs(Store):
         threading.Thread(target=self.front.serve_forever, args=(0.05,), daemon=True).start()
 
     def command(self):
-        go = install_conda("go", "go-nocgo=1.26")
-        folder = Path(go).parent / "fake-gcs-server-1.56.1"
+        folder = Path(ROOT, "target/test-tools/fake-gcs-server-1.56.1")
         if not (folder / "fake-gcs-server").exists():
             install = ["go", "install", "github.com/fsouza/fake-gcs-server@v1.56.1"]
-            subprocess.run(install, env=with_path(go) | {"GOBIN": str(folder), "CGO_ENABLED": "0"}, check=True)
+            subprocess.run(install, env=os.environ | {"GOBIN": str(folder), "CGO_ENABLED": "0"}, check=True)
         options = ["-scheme=http", "-host=127.0.0.1", f"-port={self.port}", f"-public-host=127.0.0.1:{self.port}"]
         return [folder / "fake-gcs-server", *options, "-backend=filesystem", "-filesystem-root=data"], {}
 

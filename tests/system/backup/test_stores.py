@@ -14,7 +14,15 @@ from tests.system.lib.wait import wait_for
 from tests.system.restore.archives import znodes_of
 
 # One group, so that no two tests install at once. The first run compiles the emulator of Google's store.
-pytestmark = [pytest.mark.full, pytest.mark.micromamba, pytest.mark.moto, pytest.mark.xdist_group("stores"), pytest.mark.timeout(1800)]
+pytestmark = [
+    pytest.mark.full,
+    pytest.mark.micromamba,
+    pytest.mark.go,
+    pytest.mark.npm,
+    pytest.mark.moto,
+    pytest.mark.xdist_group("stores"),
+    pytest.mark.timeout(1800),
+]
 KINDS = [MinIO, SeaweedFS, Azurite, FakeGcs]
 
 

@@ -10,17 +10,16 @@ import pytest
 
 from tests.system.clients.credentials import digest_md5, sasl_keys
 from tests.system.lib.client import Client
-from tests.system.lib.kdc import DEBIAN_MODULES, REALM, Kdc, gssapi_exchange
+from tests.system.lib.kdc import REALM, Kdc, gssapi_exchange
 from tests.system.lib.servers import APACHE_CLASS_PATH, JVM_FLAGS, zoo_binary
 
 SERVICE, SASL, WHO_AM_I = "zookeeper/localhost", 102, 107
 REMOVE_BOTH = {"kerberos.removeHostFromPrincipal": "true", "kerberos.removeRealmFromPrincipal": "true"}
-KAZOO = f"""
+KAZOO = """
 import sys
-sys.path.append("{DEBIAN_MODULES}")
 from kazoo.client import KazooClient
 from kazoo.security import make_acl
-client = KazooClient(sys.argv[1], sasl_options={{"mechanism": "GSSAPI", "service": "zookeeper"}})
+client = KazooClient(sys.argv[1], sasl_options={"mechanism": "GSSAPI", "service": "zookeeper"})
 client.start()
 print(client.get_acls(client.create("/kazoo", acl=[make_acl("auth", "", all=True)]))[0][0].id.id)
 """

@@ -441,10 +441,11 @@ def test_tls_load_java(put_load, tmp_path):
 
 @pytest.mark.full
 @pytest.mark.apt
+@pytest.mark.go
 @only_ours
 def test_tls_load_go(put_load, tmp_path):
     """A Go client, with Go's own TLS implementation."""
-    install_debian("golang-go", "golang-github-samuel-go-zookeeper-dev")
+    install_debian("golang-github-samuel-go-zookeeper-dev")
     environment = {"GO111MODULE": "off", "GOPATH": "/usr/share/gocode", "GOCACHE": f"{ROOT}/target/tls_load_go.cache", "GOFLAGS": ""}
     subprocess.check_call(["go", "build", "-o", tmp_path / "load", f"{SOURCES}/load.go"], env=os.environ | environment)
     put_load([tmp_path / "load"], store("ca.pem"), store("client.pem"))

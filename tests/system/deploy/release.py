@@ -45,7 +45,7 @@ def fetch(address, port, path):
 def health(address):
     try:
         return json.loads(fetch(address, 8080, "/health/ready"))
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return {}
 
 

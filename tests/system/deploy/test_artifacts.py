@@ -68,7 +68,7 @@ def release(tmp_path_factory):
 @pytest.fixture
 def m(release):
     """A new machine, with copies of the files in /root."""
-    with booted(make_system("plain", "--include=rpm,python3-venv"), release) as machine:
+    with booted(make_system("plain", "--include=rpm"), release) as machine:
         assert machine.run("find /usr /opt /root -name java -o -name rustc -o -name cargo") == ""
         assert ": OK" in machine.run(f"cp /packages/* /root; cd /root; {guide_commands('Check the download')}")
         yield machine
@@ -191,7 +191,9 @@ def test_rpm_needs_only_glibc_2_28(release, old_root):
 
 
 def test_wheel(m):
-    m.run(f"cd /root; export PIP_NO_INDEX=1; {guide_commands('Install the wheel')}")
+    # Debian's own Python is too old.
+    m.box.run("cp", "--archive", os.path.dirname(install_conda("python", "python=3.15")), m.box.path("root", "opt", "python"))
+    m.run(f"cd /root; export PIP_NO_INDEX=1 PATH=/opt/python/bin:$PATH; {guide_commands('Install the wheel')}")
     m.run("systemd-run -p WorkingDirectory=/root /root/venv/bin/zoo-server")
     use(m)
     check_notices(copy_out(m, m.run("echo /root/venv/lib/*/site-packages/zoo_server-*.dist-info")))

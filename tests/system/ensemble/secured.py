@@ -90,7 +90,7 @@ def is_answered(member, port, message, store, source=None):
                 sock = stack.enter_context(context.wrap_socket(sock))
             sock.sendall(message)
             return bool(sock.recv(1))
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             return False
 
 

@@ -199,7 +199,7 @@ def grow(ensemble, megabytes):
                     break
                 made += 1
             client.end()
-        except (Gone, Refused):
+        except Gone, Refused:
             pass
 
 

@@ -100,7 +100,7 @@ def check_close(first, second, watcher):
     try:
         pair.older.push(Op.CLOSE_SESSION)
         until("the older connection closes the session", lambda: pair.is_over(watcher), 2.0)
-    except (Gone, AssertionError):
+    except Gone, AssertionError:
         pass  # the server closed the connection first, or rejected its request
     else:
         until("the newer connection gets no answer", lambda: not is_answered(pair.newer))

@@ -71,7 +71,7 @@ class Learner:
                     reader.string(), reader.string()
                 self.pending = reader.rest()
                 return kind, zxid, data
-            except (Short, struct.error):
+            except Short, struct.error:
                 if not self.more():
                     return None
 

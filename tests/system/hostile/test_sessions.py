@@ -79,7 +79,7 @@ def take_over(owner, attacker, connect_anywhere):
             for connect in connect_anywhere:
                 try:
                     thief = connect(session=session, password=password)
-                except (Refused, Gone):
+                except Refused, Gone:
                     continue
                 thief.end()
                 raise AssertionError("an attacker has taken over a session whose id it knew")

@@ -357,7 +357,7 @@ def decode_body(op, reader):
     if op in BODIES and reader.at < len(reader.data):
         try:
             fields = BODIES[op](reader)
-        except (Short, struct.error):
+        except Short, struct.error:
             reader.at = start
             fields = [("undecodable", "plain", True)]
     extra = reader.rest()
@@ -409,7 +409,7 @@ class Socket:
         try:
             self.sock = socket.create_connection((host, port), timeout=timeout, source_address=source and (source, 0))
             self.sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             # The server accepted and closed the connection before `connect` returned. Some kernels report that here.
             self.sock = socket.socket()
             self.ended = True

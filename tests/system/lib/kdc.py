@@ -4,32 +4,17 @@ import base64
 import os
 import shutil
 import subprocess
-import sys
+from importlib.util import find_spec
 
 from tests.system.lib.servers import free_port, spawn_child
 from tests.system.lib.wait import wait_for
 
 REALM = "ZOO.TEST"
 PATH = os.environ["PATH"] + ":/usr/sbin:/sbin"
-# Debian builds python3-kerberos for the interpreter from which the test environment was made.
-DEBIAN_MODULES = "/usr/lib/python3/dist-packages"
-
-
-def kerberos_module():
-    sys.path.append(DEBIAN_MODULES)
-    try:
-        import kerberos
-    finally:
-        sys.path.pop()
-    return kerberos
 
 
 def is_installed():
-    try:
-        kerberos_module()
-    except ImportError:
-        return False
-    return all(shutil.which(tool, path=PATH) for tool in ("krb5kdc", "kadmin.local", "kinit"))
+    return find_spec("kerberos") and all(shutil.which(tool, path=PATH) for tool in ("krb5kdc", "kadmin.local", "kinit"))
 
 
 class Kdc:
@@ -91,7 +76,8 @@ class Kdc:
 def gssapi_exchange(ask, service, authzid):
     """Logs in with the ticket that the environment names. `ask` sends a token and returns the answer, or None if the
     server refuses. Returns whether the server has accepted the login."""
-    kerberos = kerberos_module()
+    import kerberos
+
     _, context = kerberos.authGSSClientInit(service, gssflags=kerberos.GSS_C_MUTUAL_FLAG | kerberos.GSS_C_INTEG_FLAG)
 
     def send():

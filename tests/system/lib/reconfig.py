@@ -43,7 +43,7 @@ def shown(ensemble, identity):
     """Returns the configuration that a member reports, or None."""
     try:
         client = Client(ensemble[identity], connect_seconds=3.0, answer_seconds=5.0)
-    except (Gone, Refused):
+    except Gone, Refused:
         return None
     try:
         _, err, answer = client.ask(Op.GET_DATA, path_watch("/zookeeper/config", False))
@@ -82,7 +82,7 @@ def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
     def done():
         try:
             err, _ = ask(ensemble, through or ensemble.wait_leader(), lines, gone)
-        except (Gone, Refused):
+        except Gone, Refused:
             # The outcome is unknown, so ask the members.
             return members(ensemble) == due
         assert err in (OK, NEW_CONFIG_NO_QUORUM, RECONFIG_IN_PROGRESS), f"reconfig joining {lines}, leaving {gone}: error {err}"

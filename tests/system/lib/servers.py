@@ -140,7 +140,7 @@ def four_letters(host, port, word, timeout=5.0):
             sock.sendall(word)
             while chunk := sock.recv(65536):
                 answer += chunk
-        except (ConnectionResetError, BrokenPipeError):
+        except ConnectionResetError, BrokenPipeError:
             pass  # the server closed the connection before we closed our side
         return answer
 

@@ -205,7 +205,7 @@ class _Device:
     def execute(self):
         try:
             length = os.readv(self.fuse, [self.request])
-        except (BlockingIOError, FileNotFoundError):
+        except BlockingIOError, FileNotFoundError:
             return
         opcode, unique = IN_HEADER.unpack_from(self.request)
         if opcode in (READ, WRITE):

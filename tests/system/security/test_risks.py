@@ -75,7 +75,7 @@ def get(server, path, **options):
             response = fetch(server, path, tls=tls, **options)
             if response.status == 200:
                 return response.body
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             pass
     return b""
 

@@ -209,7 +209,7 @@ def write_until_gone(host, number, seed, answered):
                     client.take()
                     answered[number] += 1
             client.end() if rng.random() < 0.7 else client.drop()
-    except (Gone, Refused, Disorder, OSError):
+    except Gone, Refused, Disorder, OSError:
         pass  # the server was killed
 
 

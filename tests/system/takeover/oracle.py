@@ -136,7 +136,7 @@ def reconnects(host, session):
     try:
         Client(host, session=signed, password=session_password(signed), timeout_ms=READER_SESSION_MS).drop()
         return True
-    except (Gone, Refused):
+    except Gone, Refused:
         return False
 
 

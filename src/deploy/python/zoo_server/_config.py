@@ -1,7 +1,5 @@
 """The zoo.cfg of a temporary server."""
 
-from __future__ import annotations
-
 import base64
 import hashlib
 import json

@@ -1,7 +1,5 @@
 """A server that a test can start, stop, kill and pause."""
 
-from __future__ import annotations
-
 import contextlib
 import http.client
 import json

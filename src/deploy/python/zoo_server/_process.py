@@ -1,13 +1,12 @@
 """One run of the binary, from its start to its end."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess
 import time
+from collections.abc import Callable
 from pathlib import Path
-from typing import IO, Callable
+from typing import IO
 
 #: The path of the program `zoo-server`.
 BINARY = Path(__file__).absolute().parent / "bin" / "zoo-server"
@@ -92,7 +91,7 @@ class Process:
         try:
             threads = Path(f"/proc/{self.pid}/task").iterdir()
             return all(b"\nState:\tT" in (thread / "status").read_bytes() for thread in threads)
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False  # a thread has just ended
 
     def resume(self) -> None:

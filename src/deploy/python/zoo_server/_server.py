@@ -1,7 +1,5 @@
 """A temporary standalone server."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from ._config import HOST, with_defaults

@@ -1,7 +1,5 @@
 """The lifetime of a server or an ensemble."""
 
-from __future__ import annotations
-
 import abc
 import contextlib
 from collections.abc import Iterator

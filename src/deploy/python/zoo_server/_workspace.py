@@ -1,7 +1,5 @@
 """The temporary folder and the ports of a server or an ensemble."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import socket

@@ -1,7 +1,5 @@
 """Fixtures for pytest, which loads this module by its entry point. A failed test shows the logs of its servers."""
 
-from __future__ import annotations
-
 from collections.abc import Generator, Iterator, Mapping
 from typing import Any
 
@@ -43,7 +41,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 # The newer `wrapper=True` would need pluggy 1.1.
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_makereport() -> Generator[None, Any, None]:
+def pytest_runtest_makereport() -> Generator[None, Any]:
     report = (yield).get_result()
     if report.failed:
         report.sections += [(f"Captured log of {server}", tail) for server in _servers if (tail := log_tail(server))]
