@@ -57,5 +57,8 @@ pub(super) fn server_options(config: &Config) -> Options {
     let mut options = config.server_options(machine::environment());
     options.fault = fault::selected();
     options.pipeline.epoch_txns_max = fault::epoch_txns_max().unwrap_or(options.pipeline.epoch_txns_max);
+    if let Some(backup) = &mut options.backup {
+        fault::inject(&mut backup.store);
+    }
     options
 }

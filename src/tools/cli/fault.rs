@@ -3,8 +3,11 @@
 //! Only `main` knows whether the Cargo feature `fault-injection` is enabled. Switching it therefore recompiles none of the
 //! inner crates, and the tests run the same code as a release.
 
-use std::sync::OnceLock;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
+use zoo_core::storage::archive::{Created, Entry, Store, StoreError};
 use zoo_runtime::os::fs::faulty::Fault;
 use zoo_runtime::os::process::variables;
 
@@ -14,11 +17,12 @@ use super::failure::Failure;
 /// The environment variable with which tests inject disk faults into a server process. Its value is `write:N`,
 /// `sync:N`, `full:N`, `panic:N` or `hang:N`. For example, `write:3` makes the third write and all later writes fail.
 /// The value `http` leaves the disk alone, and makes HTTP requests for `/panic/...` panic. `epoch:N` ends each
-/// epoch after N transactions.
+/// epoch after N transactions. `store:FILE` makes each upload to the archive panic while that file exists.
 const VARIABLE: &str = "ZOO_FAULT";
 
 static FAULT: OnceLock<Fault> = OnceLock::new();
 static EPOCH_TXNS_MAX: OnceLock<u32> = OnceLock::new();
+static STORE_TRIGGER: OnceLock<PathBuf> = OnceLock::new();
 static HAS_PANIC_PATHS: OnceLock<()> = OnceLock::new();
 
 /// Whether the binary was built with the feature `fault-injection`.
@@ -46,6 +50,10 @@ impl FaultInjection {
             EPOCH_TXNS_MAX.get_or_init(|| count);
             return Ok(());
         }
+        if let Some(file) = text.strip_prefix("store:") {
+            STORE_TRIGGER.get_or_init(|| file.into());
+            return Ok(());
+        }
         let invalid = |problem: String| Failure::new(EXIT_CONFIG, problem, Some(&VARIABLE), Some("unset it"));
         FAULT.set(text.parse().map_err(invalid)?).expect("the variable is read once");
         tracing::warn!(target: "server", fault = &*text, "disk fault injection is enabled");
@@ -66,4 +74,36 @@ pub(super) fn epoch_txns_max() -> Option<u32> {
 /// Whether an HTTP request can cause a panic.
 pub(super) fn has_panic_paths() -> bool {
     HAS_PANIC_PATHS.get().is_some()
+}
+
+/// Adds the fault `store:FILE` to a store, if a test has selected it.
+pub(super) fn inject(store: &mut Arc<dyn Store>) {
+    if let Some(trigger) = STORE_TRIGGER.get() {
+        *store = Arc::new(PanickingStore { store: Arc::clone(store), trigger });
+    }
+}
+
+#[derive(Debug)]
+struct PanickingStore {
+    store: Arc<dyn Store>,
+    trigger: &'static Path,
+}
+
+impl Store for PanickingStore {
+    fn list(&self, folder: &str) -> Result<Vec<Entry>, StoreError> {
+        self.store.list(folder)
+    }
+
+    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+        self.store.read(name, len_max)
+    }
+
+    fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
+        assert!(!self.trigger.exists(), "{VARIABLE} has injected this panic");
+        self.store.create(name, bytes)
+    }
+
+    fn remove(&self, names: &[String]) -> Result<(), StoreError> {
+        self.store.remove(names)
+    }
 }

@@ -109,17 +109,31 @@ def test_create_outlasts_the_purges_of_a_busy_server(new_proxy, s3_store, start_
     backup("verify", s3_store, environment=proxy.environment)
 
 
-def test_a_panic_of_the_archiver_shows_in_the_health_at_once(new_proxy, s3_store, start_server, cleanup, tmp_path):
-    """`object_store` panics if a service issues a token with a line break. The lag would warn only after five minutes."""
+def test_a_token_with_a_line_break_only_delays_the_archive(new_proxy, s3_store, start_server, cleanup, tmp_path):
     identity = cleanup.enter_context(contextlib.closing(Cloud(tmp_path)))
     environment = {name: value for name, value in new_proxy().environment.items() if name not in KEY} | identity.fill(POD)
     server = start_server(archiving(s3_store), environment=environment)
     wait_archived(server, write(server))
-    server.may_panic, identity.token = True, "line\n"
+    identity.token = "hunter2\n"
+    write(server)
+    wait_for("the warning", lambda: is_warned(server))
+    identity.token = "issued"
+    wait_archived(server, write(server))
+    assert "hunter2" not in server.log()
+
+
+@pytest.mark.fault_injection
+def test_a_panic_of_the_archiver_shows_in_the_health_at_once(start_server, tmp_path):
+    """The lag would warn only after five minutes."""
+    trigger = tmp_path / "panic"
+    server = start_server(archiving(tmp_path / "archive"), environment={"ZOO_FAULT": f"store:{trigger}"})
+    wait_archived(server, write(server))
+    server.may_panic = True
+    trigger.touch()
     write(server)
     wait_for("the archiver has panicked", lambda: "archiving starts again" in server.log())
     report = status(server.address)
     assert report["verdict"] == "degraded" and "archiving has stopped after an internal error" in str(report)
-    identity.token = "issued"
+    trigger.unlink()
     wait_archived(server, write(server))
     wait_for("the warning has ended", lambda: not is_warned(server) and "archiving works again" in server.log())
