@@ -123,6 +123,8 @@ class Node:
             cert,
             "-addext",
             f"subjectAltName=IP:127.0.0.1,IP:{ADDRESS},IP:{API_ADDRESS}",
+            "-addext",
+            "keyUsage=critical,digitalSignature,keyEncipherment,keyCertSign",
         )
         https = urllib.request.HTTPSHandler(context=ssl.create_default_context(cafile=cert))
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), https)

@@ -17,7 +17,7 @@ class Authority:
 
     def __init__(self, folder, name="ca"):
         self.folder, self.name, self.count = folder, name, 0
-        self.certificate, self.key = self._create(name, "basicConstraints=critical,CA:TRUE")
+        self.certificate, self.key = self._create(name, "basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign")
 
     def _create(self, name, *extensions, options=()):
         self.count += 1

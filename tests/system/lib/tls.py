@@ -28,6 +28,8 @@ def tls_keys(keys="server_keytool.jks", trust="trust.jks"):
 def client_context(certificate=None, version=None):
     """A client's context that verifies the server's name and certificate chain."""
     context = ssl.create_default_context(cafile=store("ca.pem"))
+    # Like many in use, the intermediate CA of these stores names no key usage.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if certificate:
         context.load_cert_chain(store(certificate))
     if version:

@@ -10,6 +10,8 @@ from tests.system.lib.releases import fetch
 from tests.system.lib.servers import Server
 
 JVM_FLAGS = [
+    # Only Debian's own JVM looks there for the native part of Debian's snappy.
+    f"-Djava.library.path=/usr/lib/{os.uname().machine}-linux-gnu/jni",
     "-Xmx2g",
     "-Xms32m",
     "-XX:+UseSerialGC",
