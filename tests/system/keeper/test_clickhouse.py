@@ -22,7 +22,7 @@ from tests.system.lib.web import admin_address, admin_keys
 # The tests share the download.
 pytestmark = [pytest.mark.full, pytest.mark.xdist_group("clickhouse")]
 
-VERSION = "26.11.1"
+VERSION = "26.12.0"
 TABLE = "CREATE TABLE t (k UInt64, v UInt64) ENGINE = KeeperMap('/t') PRIMARY KEY k"
 LOST = re.compile("Connection loss|Session expired|All connection tries failed|Operation timeout|connection issues")
 MISUNDERSTOOD = re.compile("(?i)unimplemented|marshalling|bad_cast|unknown xid|length doesn't match")
