@@ -205,7 +205,8 @@ pub fn explain(error: &Error) -> String {
             "the server does not trust the CA of the client's certificate (UnknownCA)".to_owned()
         }
         Error::AlertReceived(AlertDescription::HandshakeFailure) => {
-            "the server refused the TLS connection: HandshakeFailure. Its log says why; it may lack a valid revocation list"
+            "the server refused the TLS connection: HandshakeFailure. Its log says why; it may require a client \
+             certificate, or lack a valid revocation list"
                 .to_owned()
         }
         Error::AlertReceived(alert) => format!("the server refused the TLS connection: {alert:?}"),

@@ -480,7 +480,7 @@ def test_tls_shell(kind, tls_server, tmp_path):
     for words, complaint in [
         (
             ["--cacert", store("ca.pem"), "-server", address],
-            "BadCertificate" if kind == "apache" else "the server requires a client certificate",
+            "may require a client certificate" if kind == "apache" else "the server requires a client certificate",
         ),
         (["--cacert", store("untrusted.pem"), "-server", address], "the server's certificate is not trusted"),
         (["-server", address], "or expect TLS on this port"),
