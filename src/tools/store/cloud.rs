@@ -235,7 +235,8 @@ fn google(bucket: &str, retry: &RetryConfig) -> Result<Arc<dyn ObjectStore>, Str
         let builder = GoogleCloudStorageBuilder::new().with_client_options(ClientOptions::new());
         let builder = settings.iter().fold(builder, |all, it| all.with_config(it.key, &it.value));
         let builder = builder.with_bucket_name(bucket).with_retry(retry.clone());
-        builder.with_http_connector(Cloud::Google.connector()).build()
+        // The reasons are the same as for S3.
+        builder.with_disable_bulk_delete(true).with_http_connector(Cloud::Google.connector()).build()
     })
 }
 
