@@ -4,7 +4,8 @@
 //! in an ensemble of three servers, 17 comes before 2.
 //!
 //! The order can differ from Java's for ids that share a hash bucket. Java keeps such ids in insertion order, which
-//! depends on all lines of zoo.cfg. This module sorts them by id instead. The difference is only cosmetic, because
+//! depends on all lines of zoo.cfg. This module sorts them by id instead. The order can also differ after a
+//! reconfiguration, for which Apache copies the map into a smaller table. Both differences are only cosmetic, because
 //! every server parses the text into a map.
 
 /// The initial table size.

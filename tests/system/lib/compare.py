@@ -156,12 +156,15 @@ def _newest(clients):
     return zxids.pop()
 
 
-def _with_own_host(member, tree):
-    """A member may show a wildcard as its own host in /zookeeper/config. Replaces it with the host that the others use."""
+def _with_common_config(member, tree):
+    """A member may show a wildcard as its own host in /zookeeper/config. Replaces it with the host that the others use.
+
+    Also sorts the lines, whose order Apache takes from a hash table.
+    """
     value, stat = tree["/zookeeper/config"]
     own = f"server.{member.identity}="
     host = member.ensemble.network.peer_host(member.identity, None)
-    named = value
+    named = value and b"\n".join(sorted(value.split(b"\n")))
     for wildcard in ("0.0.0.0", "[0:0:0:0:0:0:0:0]"):
         named = named and named.replace(f"{own}{wildcard}:".encode(), f"{own}{host}:".encode())
     return tree if named == value else tree | {"/zookeeper/config": (named, stat | {"dataLength": len(named)})}
@@ -171,7 +174,7 @@ def _compare(members, clients):
     zxid = _newest(clients)
     states = []
     for member, client in zip(members, clients):
-        tree = _with_own_host(member, read_tree(client))
+        tree = _with_common_config(member, read_tree(client))
         states.append((tree, read_acls(client, list(tree))))
     if _newest(clients) != zxid:
         raise Moving("something was written meanwhile")

@@ -56,10 +56,11 @@ def shown(ensemble, identity):
 
 def members(ensemble):
     """Returns the map from id to role that all running members report, or None while they disagree."""
-    texts = {shown(ensemble, identity) for identity in ensemble.running()}
-    if len(texts) != 1 or None in texts:
+    texts = [shown(ensemble, identity) for identity in ensemble.running()]
+    # Apache orders the lines by a hash table, whose size differs between a reconfiguration and a later synchronization.
+    if None in texts or len({frozenset(text.splitlines()) for text in texts}) != 1:
         return None
-    return {int(identity): role for identity, role in LINE.findall(texts.pop())}
+    return {int(identity): role for identity, role in LINE.findall(texts[0])}
 
 
 def agreed_members(ensemble):
@@ -91,5 +92,7 @@ def reconfig(ensemble, joining=None, leaving=(), through=None, ports=None):
     ensemble.wait(f"a reconfiguration to {due} is acknowledged", done)
     for identity in ensemble.ids:
         (ensemble.observers.add if due.get(identity) == "observer" else ensemble.observers.discard)(identity)
-    ensemble.wait(f"all show {due}", lambda: members(ensemble) == due)
+    ensemble.wait(
+        lambda: f"all show {due}: {[shown(ensemble, identity) for identity in ensemble.running()]}", lambda: members(ensemble) == due
+    )
     return due
