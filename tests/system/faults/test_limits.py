@@ -157,8 +157,8 @@ def test_a_limit_below_the_tree_keeps_the_quorum(new_ensemble):
 @full
 @pytest.mark.apache
 def test_a_migration_beyond_the_quota_is_stopped_by_the_check_and_keeps_its_quorum(new_ensemble):
-    """The tree fits Apache's heap of 256 MiB."""
-    ensemble = new_ensemble(["apache"] * 3, config=SAMPLE_CONFIG | LONG_SESSIONS)
+    """The tree would just fit a heap of 256 MiB. Apache gets more, or it would spend minutes collecting garbage."""
+    ensemble = new_ensemble(["apache"] * 3, config=SAMPLE_CONFIG | LONG_SESSIONS, jvm_flags=["-Xmx512m"])
     with Client(ensemble[ensemble.start()]) as client:
         bodies = [create_body(f"/{number}", bytes(5200), OPEN, 0) for number in range(36_000)]
         assert {response.err for response in client.ask_all(Op.CREATE, bodies, 20)} == {OK}
