@@ -282,21 +282,31 @@ impl Unfinished {
     ) -> Option<(Vec<u8>, Outcome)> {
         let check_cache = mem::take(&mut self.check_cache);
         let mut answer = Answer { view, options, watches, requester, check_cache, lists: Some(lists) };
-        if let Form::List { list: Some(list), .. } = &self.progress.form
-            && (self.frame.len()..requester.list_bytes_max / RESERVED_DIVISOR).contains(&list.end)
-        {
-            self.reserved = list.end;
-            self.frame.reserve_exact(list.end - self.frame.len());
-        } else if self.frame.capacity() - self.frame.len() < self.frame.len() / 16 {
-            // The frame must not double, because the budget for buffers does not count its unused capacity.
-            self.frame.reserve_exact(self.frame.len() / 8);
-        }
+        self.make_room(requester.list_bytes_max);
         let outcome = self.progress.resume(&mut answer, body, bytes, &mut self.frame, 0);
         self.check_cache = answer.check_cache;
         outcome.map(|outcome| {
             self.frame.shrink_to_fit();
             (mem::take(&mut self.frame), outcome)
         })
+    }
+
+    /// Lets the frame take another slice. The reply may have `bytes_max`.
+    ///
+    /// Each move of the frame leaves a copy that stays resident for a while, so a large frame moves only once. The pages
+    /// that it has not reached take no memory. Only a few frames can be that large, because then memory is tight.
+    fn make_room(&mut self, bytes_max: usize) {
+        let (len, large) = (self.frame.len(), bytes_max / RESERVED_DIVISOR);
+        let end = if let Form::List { list: Some(list), .. } = &self.progress.form { list.end } else { 0 };
+        if (len..large).contains(&end) {
+            self.reserved = end;
+            self.frame.reserve_exact(end - len);
+        } else if self.frame.capacity() - len < len / 16 {
+            // A small frame must not double, because the budget for buffers does not count its unused capacity.
+            let longest = if end > len { end.min(bytes_max) } else { bytes_max };
+            let goal = if len < large { len } else { longest.min(REPLY_BYTES_MAX).max(len) };
+            self.frame.reserve_exact(goal + goal / 8 - len);
+        }
     }
 
     /// Sets those of the read's watches that `changes` will fire. Call this before they fire. `view` is the read's version.
@@ -321,6 +331,36 @@ impl Unfinished {
     pub fn remove_watch(&mut self, watches: &mut WatchTable, watcher: Watcher) {
         if let Form::List { new_watch: Some(path), .. } = &self.progress.form {
             watches.undo_add(path, WatcherType::Children, watcher);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::wire::header::Xid;
+
+    #[test]
+    fn a_large_frame_moves_once() {
+        const BYTES_MAX: usize = 16 << 20;
+        const SLICE: [u8; 1024] = [0; _];
+        for (end, len) in [(0, BYTES_MAX), (BYTES_MAX, BYTES_MAX), (BYTES_MAX / 3, BYTES_MAX / 3)] {
+            let mut list = List::default();
+            list.end = end;
+            let form = Form::List { list: Some(list), new_watch: None };
+            let header = RequestHeader { xid: Xid(1), op: OpCode::GET_CHILDREN };
+            let progress = Progress { header, omitted: 0, form };
+            let mut read = Unfinished { progress, check_cache: CheckCache::default(), frame: Vec::new(), reserved: 0 };
+            let mut moves = 0;
+            while read.frame.len() < len {
+                let (capacity, is_large) = (read.frame.capacity(), read.frame.len() >= BYTES_MAX / RESERVED_DIVISOR);
+                read.make_room(BYTES_MAX);
+                read.frame.extend_from_slice(&SLICE);
+                moves += usize::from(is_large && read.frame.capacity() != capacity);
+                assert_eq!(read.bytes(), read.frame.len(), "the unused part does not count");
+            }
+            assert_eq!(moves, 1, "{end}");
+            assert!(read.frame.capacity() <= len + len / 8, "{end}");
         }
     }
 }

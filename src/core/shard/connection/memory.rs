@@ -118,7 +118,7 @@ impl MemoryUsage {
     }
 
     /// How long a read's response may be. It does not depend on what other connections hold. Only the server's oldest
-    /// read grows this far, and it leaves them the part with which memory becomes tight. A growing response is copied, so it
+    /// read grows this far, and it leaves them the part with which memory becomes tight. A response may be copied, so it
     /// gets more than half of the budget only if twice its size is really free.
     #[inline]
     pub(crate) fn read_bytes_max(&self) -> usize {
