@@ -34,7 +34,8 @@ def build_initrd(kernel, root, target):
         run("strip", "--strip-debug", "-o", root / "bin" / name, program)
         # ldd fails for a static program, which needs nothing.
         for library in re.findall(r"(/\S+) \(0x", subprocess.run(["ldd", program], capture_output=True, text=True).stdout):
-            run("install", "-D", library, f"{root}{library}")
+            # The guest has no ld.so.cache, so the loader finds only the usual folders.
+            run("install", "-D", library, f"{root}{library}" if "/ld-" in library else root / "lib" / Path(library).name)
     run("chmod", "-R", "a+rX", root)
     run("busybox", "cpio", "-o", "-H", "newc", "-F", target, input=run("find", ".", cwd=root), cwd=root)
 
