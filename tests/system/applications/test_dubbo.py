@@ -11,7 +11,7 @@ from tests.system.lib import maven
 
 pytestmark = MARKS
 
-VERSION = "3.3.5"
+VERSION = "3.3.7"
 FLAGS = [
     "-Ddubbo.application.logger=slf4j",
     "-Ddubbo.application.qos-enable=false",

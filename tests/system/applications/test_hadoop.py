@@ -8,7 +8,7 @@ from tests.system.lib import maven
 
 pytestmark = MARKS
 
-VERSION = "3.4.2"
+VERSION = "3.5.0"
 HDFS = "org.apache.hadoop.hdfs"
 NAME_NODE, CONTROLLER = "server.namenode.NameNode", "tools.DFSZKFailoverController"
 WEB_PORTS = {1: 9871, 2: 9872}

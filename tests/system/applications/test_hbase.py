@@ -20,7 +20,9 @@ class HBase(Application):
 
     def install(self):
         artifacts = f"org.apache.hbase:hbase-server:{VERSION}", "org.slf4j:slf4j-simple:1.7.36"
-        self.jars = maven.class_path(*artifacts, without=["org.slf4j:slf4j-reload4j"])
+        # Earlier releases of Hadoop do not run on Java 25.
+        hadoop = [f"org.apache.hadoop:hadoop-{name}:3.4.3" for name in ("common", "auth", "hdfs", "hdfs-client")]
+        self.jars = maven.class_path(*artifacts, *hadoop, without=["org.slf4j:slf4j-reload4j"])
 
     def start(self):
         site = self.site

@@ -12,12 +12,14 @@ from tests.system.lib import pypi
 
 pytestmark = [*MARKS, pytest.mark.apt]
 
-VERSION = "4.1.5"
+VERSION = "4.1.6"
 POSTGRESQL = 15
 PORTS = {"one": (5431, 8001), "two": (5432, 8002)}  # of PostgreSQL and of Patroni
 PRIMARY = f"postgresql://postgres@{','.join(f'127.0.0.1:{port}' for port, _ in PORTS.values())}/?target_session_attrs=primary"
 # PostgreSQL refuses to run as root, and leaves Patroni's process group. In these namespaces, it is another user and dies with Patroni.
 ISOLATED = ["unshare", "--map-user=nobody", "--map-group=nogroup", "--ipc", "--pid", "--mount-proc", "--kill-child"]
+# With `-m patroni`, its child process could not import the main module.
+MAIN = "from patroni.__main__ import main; main()"
 
 
 class Patroni(Application):
@@ -48,7 +50,7 @@ class Patroni(Application):
                 },
             }
             file = site.file(f"{name}.yml", json.dumps(config))
-            site.start(name, [*ISOLATED, sys.executable, "-m", "patroni", file], env=self.environment)
+            site.start(name, [*ISOLATED, sys.executable, "-c", MAIN, file], env=self.environment)
         self.wait_standby()
         self.sql("CREATE TABLE numbers (number int)")
 
