@@ -38,7 +38,7 @@ def test_own_client_stores(node):
             "sh",
             "-ec",
             f"""mkdir -p {folder}; cd {folder}
-            openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt
+            openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=ca -keyout ca.key -out ca.crt -addext keyUsage=keyCertSign
             openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=zk -keyout zk.key -out zk.crt -CA ca.crt -CAkey ca.key \\
                 -addext basicConstraints=CA:FALSE \\
                 -addext 'subjectAltName=DNS:localhost,DNS:*.{release.name}-headless.stores.svc.cluster.local'
