@@ -40,8 +40,8 @@ BASELINE = os.path.join(ROOT, "benches", "counts.baseline")
 INSTRUCTIONS = [
     ("getData", "getData", "counted_turns", 4000),
     ("exists", "exists", "counted_turns", 4000),
-    ("setData, alone", "setData-alone", "Writes::submit", 1000),
-    ("setData, of 32", "setData-of-32", "Writes::submit", 100),
+    ("setData, alone", "setData-alone", "Writes>::submit", 1000),
+    ("setData, of 32", "setData-of-32", "Writes>::submit", 100),
     ("watch, one-shot: event and renewal", "watch-one-shot", "counted_turns", 4000),
     ("watch, persistent: event", "watch-persistent", "counted_turns", 4000),
     ("watch, recursive: event", "watch-recursive", "counted_turns", 4000),
