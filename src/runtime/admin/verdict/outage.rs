@@ -6,26 +6,31 @@ use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
 
 use super::server::Conjunction::{And, Or};
-use super::server::{Server, names};
-use super::standing::Standing;
+use super::server::{Server, listed, names};
+use super::standing::{Standing, has_lost_followers};
 use super::{Ensemble, Verdict};
 use crate::admin::health::{Level, State};
 
 impl Ensemble<'_> {
-    /// The verdict if no client can write.
+    /// The verdict unless clients are known to be able to write.
     pub(super) fn outage(&self) -> Option<Verdict> {
         // A member works only while its leader has a quorum. So one working member means that the ensemble is
-        // available, unless the leader itself blocks the writes.
-        let works = self.working().any(|server| !self.has_lost_followers(server));
+        // available, unless the leader itself blocks the writes, or the other answers leave no quorum.
+        let works = self.working().filter_map(Server::health).any(|health| !has_lost_followers(self.scope, health));
         if works && !self.servers.iter().any(|server| self.blocks_writes(server)) {
-            return None;
+            return self.is_quorum_in_doubt().then(|| {
+                let working = Vec::from_iter(self.working().map(Server::name));
+                let (verb, them) = if working.len() == 1 { ("serves", "it") } else { ("serve", "them") };
+                let working = listed(working, And);
+                self.unknown(format!("{working} still {verb}, but too few voters are known to be with {them}"))
+            });
         }
         if self.may_serve_elsewhere() {
             let reason = match self.servers.iter().find_map(Server::health) {
                 Some(_) => "no server that answered accepts writes, but the others could not be asked",
                 None => "no server could be asked",
             };
-            return Some(Verdict { is_certain: false, ..self.unavailable("Unknown", reason.into(), "", Vec::new()) });
+            return Some(self.unknown(reason.into()));
         }
         let has_role_and_fault = |server: &Server<'_>| {
             server.health().is_some_and(|health| health.role.is_some() && health.state.is_fault())
@@ -50,13 +55,37 @@ impl Ensemble<'_> {
         if self.is_alone() {
             return self.servers.iter().all(may_serve);
         }
+        self.may_have_quorum(may_serve)
+    }
+
+    /// Whether the answers contradict the working members. Either those have not noticed yet that their quorum is gone, or
+    /// the caller does not reach the others.
+    fn is_quorum_in_doubt(&self) -> bool {
+        let votes = |it: &&Server<'_>| matches!(it.role(), Some(ServingState::Leading | ServingState::Following));
+        let voting = BTreeSet::from_iter(self.servers.iter().filter(votes).map(Server::identity));
+        let is_majority = |count: u64| self.voters().is_some_and(|voters| count > voters / 2);
+        let (has_answered, is_deserted) = match self.members() {
+            Some(all) => (all.contains_quorum(voting.into_iter().flatten()), false),
+            // Without the list, a leader's low count is only a doubt, because the voters may have weights.
+            None => (is_majority(voting.len() as u64), self.synced_voters().is_some_and(|it| !is_majority(it.0))),
+        };
+        let may_be_in = |server: &Server<'_>| match server.standing {
+            Standing::Reporting => server.role().is_some(),
+            Standing::Down | Standing::Disconnected | Standing::Joining => false,
+            Standing::Vouched(_) | Standing::Misplaced | Standing::Unknown => true,
+        };
+        !(self.is_alone() || self.is_standalone() || has_answered) && (is_deserted || !self.may_have_quorum(may_be_in))
+    }
+
+    /// Whether the voters that `may_serve`, and those that nobody has found, are enough for a quorum.
+    fn may_have_quorum(&self, may_serve: impl Fn(&Server<'_>) -> bool) -> bool {
         let may_vote = |server: &&Server<'_>| match self.members() {
             Some(_) => server.is_voter || server.id().is_none() && server.role().is_none(),
             None => true,
         };
         let out = self.servers.iter().filter(may_vote).filter(|server| !may_serve(server));
-        // Two addresses may belong to one member. A named address that has told no id is taken for another voter's.
-        let out: BTreeSet<_> = out.map(|server| server.id().ok_or_else(|| server.name())).collect();
+        // A named address that has told no id is taken for another voter's.
+        let out: BTreeSet<_> = out.map(Server::identity).collect();
         if let Some(all) = self.members().filter(|_| out.iter().all(Result::is_ok)) {
             return all.contains_quorum(all.participants().map(|it| it.id).filter(|id| !out.contains(&Ok(*id))));
         }
@@ -70,13 +99,6 @@ impl Ensemble<'_> {
         let assumed = self.servers.len().max(if is_leaderless || self.servers.iter().any(may_serve) { 3 } else { 1 });
         let voters = self.voters().map_or(assumed, |voters| voters as usize);
         voters.saturating_sub(out.len()) > voters / 2
-    }
-
-    /// Apache's leader has no lease, and claims to serve for some seconds after it has lost its quorum.
-    fn has_lost_followers(&self, server: &Server<'_>) -> bool {
-        let synced = server.health().filter(|it| it.diagnosis.is_none()).and_then(|it| it.synced_voters);
-        let is_majority = self.members().is_some_and(|all| all.quorums == Quorums::Majority);
-        is_majority && synced.zip(self.voters()).is_some_and(|(synced, voters)| synced <= voters / 2)
     }
 
     /// Whether `server` is the leader of all working members, and has a fault. They cannot know that, and look healthy.
@@ -149,6 +171,10 @@ impl Ensemble<'_> {
         ];
         let reason = format!("only {} of {all} voting servers {verb} reachable{needed}", running.len());
         self.unavailable("No quorum", reason, detail, advice)
+    }
+
+    fn unknown(&self, reason: String) -> Verdict {
+        Verdict { is_certain: false, ..self.unavailable("Unknown", reason, "", Vec::new()) }
     }
 
     /// A verdict with one reason. The problems that need an operator follow the general `advice`.

@@ -66,8 +66,8 @@ impl Ensemble<'_> {
             }
         }
         let problems = found.into_iter().map(|((warning, reason), names)| {
-            let verb = if names.len() == 1 { "reports" } else { "report" };
-            Problem::new(format!("{} {verb} that {reason}", listed(names, And)), warning.remedy())
+            let each = if names.len() == 1 { "" } else { "each of " };
+            Problem::new(format!("{each}{} reports that {reason}", listed(names, And)), warning.remedy())
         });
         problems.collect()
     }

@@ -25,6 +25,11 @@ impl Server<'_> {
         &self.seen.name
     }
 
+    /// Its id, or else its name. Two addresses may belong to one member.
+    pub(super) fn identity(&self) -> Result<ServerId, &str> {
+        self.id().ok_or_else(|| self.name())
+    }
+
     /// The health that the server itself has reported.
     pub(super) fn health(&self) -> Option<&Health> {
         self.seen.report().filter(|_| self.standing == Standing::Reporting).map(|report| &report.health)

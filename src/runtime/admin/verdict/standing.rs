@@ -1,7 +1,7 @@
 //! Decides what the answer of one server means, given what the others say. No other code interprets a missing answer.
 
 use zoo_core::ids::ServerId;
-use zoo_core::quorum::Membership;
+use zoo_core::quorum::{Membership, Quorums};
 use zoo_core::replica::message::ServingState;
 
 use super::seen::{Learner, LearnerRole, Miss, Port, Report, Seen};
@@ -52,7 +52,7 @@ pub(super) struct Witnesses<'a> {
 
 impl Witnesses<'_> {
     pub(super) fn standing(&self, seen: &Seen) -> Standing {
-        let has_service = self.working().next().is_some();
+        let has_service = self.working().any(|health| !has_lost_followers(self.scope, health));
         match &seen.answer {
             Ok(report) if is_expected(seen, report) && self.may_lead_unseen(report) => Standing::Unknown,
             Ok(report) if is_expected(seen, report) => Standing::Reporting,
@@ -161,6 +161,13 @@ impl Witnesses<'_> {
 /// Whether the server accepts writes for the ensemble in question. A standalone server accepts only its own.
 pub(super) fn serves_writes(scope: Scope<'_>, health: &Health) -> bool {
     health.state.accepts_writes() && (scope.members().is_none() || health.role != Some(ServingState::Standalone))
+}
+
+/// Whether this is a leader that counts too few voters. It claims to serve until its lease ends, and Apache's for some seconds.
+pub(super) fn has_lost_followers(scope: Scope<'_>, health: &Health) -> bool {
+    let Some(all) = scope.members().filter(|all| all.quorums == Quorums::Majority) else { return false };
+    let voters = health.voters.unwrap_or_else(|| all.participants().count() as u64);
+    health.synced_voters.is_some_and(|synced| synced <= voters / 2)
 }
 
 /// Whether the report comes from the server that the caller has meant.

@@ -104,6 +104,7 @@ fn all_answers(id: i64) -> Vec<Answer> {
     let healths = [
         Health { synced_voters: Some(3), ..member(Leading, State::Serving, id) },
         Health { synced_voters: Some(2), ..member(Leading, State::Serving, id) },
+        Health { synced_voters: Some(1), ..member(Leading, State::Serving, id) },
         member(Leading, State::DiskHanging, id),
         member(Leading, State::LeaseOverdue, id),
         member(Following, State::Serving, next),
@@ -173,13 +174,21 @@ fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
     let leader_has_fault = own().any(|it| it.role == Some(Leading) && it.state == State::DiskHanging);
     // Two members that gave no sign may be a quorum.
     assert!(!is(Level::Unavailable) || unproved < 2 || leader_has_fault, "silence is no outage: {seen:?} {verdict:?}");
-    let works = own().filter(has_role).any(|health| health.state.accepts_writes());
+    let is_deserted = |health: &Health| members.is_some() && health.synced_voters == Some(1);
+    let works = own().filter(has_role).any(|health| health.state.accepts_writes() && !is_deserted(health));
     assert!(!is(Level::Unavailable) || !works || leader_has_fault, "a member serves: {seen:?} {verdict:?}");
     let is_standalone = members.is_none() && own().any(|health| health.role == Some(Standalone));
     assert!(verdict.level == Level::Unavailable || works || is_standalone, "none serves: {seen:?} {verdict:?}");
+    let is_out = |(it, server): &(&Seen, &Finding)| match server.standing {
+        Standing::Reporting => it.report().is_some_and(|report| report.health.role.is_none()),
+        standing => standing == Standing::Down,
+    };
+    let out =
+        BTreeSet::from_iter(seen.iter().zip(&verdict.servers).filter(is_out).map(|(it, _)| it.id.ok_or(&it.name)));
+    assert!(!is(Level::Degraded) || out.len() < 2 || is_standalone, "no quorum is left: {seen:?} {verdict:?}");
     let sound = own().filter(has_role).filter(|it| it.state.accepts_writes() && it.warnings.is_empty()).count();
     assert!(!is(Level::Healthy) || sound == 3, "healthy means checked: {seen:?} {verdict:?}");
-    if own().filter(has_role).any(|health| health.state != State::LeaseOverdue) {
+    if own().filter(has_role).any(|health| health.state != State::LeaseOverdue && !is_deserted(health)) {
         let remedies = verdict.servers.iter().filter_map(|server| server.remedy.as_ref());
         // `discard` deletes nothing, and is the only way back for a diverged member.
         for advice in remedies.chain(&verdict.advice).filter(|it| !it.contains("deletes nothing")) {
@@ -222,6 +231,31 @@ fn a_verdict_claims_only_what_is_known() {
     assert_eq!(down.headline, "Server 3 is unreachable.");
     assert_eq!(of_members(&[leader(1), Err(Refused), Err(Refused)]).level, Level::Unavailable, "as Apache's leader");
     assert_eq!(text(&judge(Scope::Alone, &named(&[Err(Silent)]))), "unavailable: no server responds");
+}
+
+#[test]
+fn a_member_that_has_not_noticed_the_loss_of_its_quorum_proves_no_service() {
+    let of_named = |answers: &[Answer]| {
+        let seen = Vec::from_iter(seen(answers).into_iter().map(|it| Seen { is_named: true, ..it }));
+        text(&judge(Scope::Ensemble(Some(&membership(3))), &seen))
+    };
+    let doubt = "unknown: server 1 still serves, but too few voters are known to be with it";
+    for last in [serving(Following), leader(3)] {
+        for other in [Err(Silent), Err(Refused), looking()] {
+            let answers = [last.clone(), other.clone(), other];
+            assert_eq!([of_named(&answers), of_addresses(&answers)], [doubt, doubt]);
+        }
+    }
+    let diagnosis = Some(Diagnosis { trust: Trust::Complete, waits_for: Vec::new(), explanation: None });
+    let ours = reported(Health { synced_voters: Some(1), diagnosis, ..with(Leading, State::Serving) });
+    for deserted in [ours, leader(1)] {
+        let refused = of_named(&[deserted.clone(), Err(Refused), Err(Refused)]);
+        assert_eq!(refused, "unavailable: only 1 of 3 voting servers is reachable, and 2 are needed");
+        assert!(of_named(&[deserted.clone(), Err(Silent), Err(Silent)]).starts_with("unknown: "));
+        assert_eq!(of_addresses(&[deserted]), doubt);
+    }
+    let beside_observers = of_addresses(&[leader(2), serving(Following), Err(Refused), Err(Refused)]);
+    assert!(beside_observers.starts_with("degraded: "), "{beside_observers}");
 }
 
 #[test]
@@ -339,6 +373,9 @@ fn every_warning_degrades_the_ensemble() {
         assert_eq!(verdict.reasons, [format!("server 1 reports that {}", warning.reason())]);
         assert_eq!(verdict.advice, [warning.remedy()]);
     }
+    let full = |role| reported(Health { warnings: vec![Warning::ConnectionsFull], ..with(role, State::Serving) });
+    let shared = of_members(&[full(Leading), serving(Following), full(Following)]);
+    assert!(shared.reasons[0].starts_with("each of server 1 and server 3 reports that it has"), "{shared:?}");
     let mut seen = seen(&[leader(Warning::FollowerLagging), serving(Following)]);
     seen[1].lag = Some(LAG_MAX + 1);
     assert_eq!(judge(Scope::Ensemble(Some(&membership(2))), &seen).reasons, ["server 2 lags behind the leader"]);
