@@ -20,6 +20,7 @@ from tests.system.backup.helpers import (
     timelines,
     wait_archived,
     write,
+    write_snapshots,
 )
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
@@ -155,6 +156,22 @@ def test_prune(start_server, tmp_path):
     backup("prune", tmp_path, "--timeline", 1, "--all")
     assert [timeline["timeline"] for timeline in timelines(tmp_path)] == [2]
     backup("verify", tmp_path)
+
+
+@pytest.mark.system
+def test_a_lost_part_of_the_only_snapshot_is_noticed(start_server, tmp_path):
+    """It needs an optimized server, because LLVM 23 can make the search for damage skip the oldest snapshot."""
+    server = start_server({"snapCount": 10})
+    write_snapshots(server, 1)
+    server.stop()
+    backup("create", server.config_file, "--to", tmp_path)
+    assert len(timelines(tmp_path)[0]["snapshots"]) == 1
+    [part] = tmp_path.glob("1/part/*")
+    part.unlink()
+    assert part.name in backup("list", tmp_path, code=1)
+    server.keys |= archiving(tmp_path)
+    server.start()
+    wait_for("the warning", lambda: is_warned(server))
 
 
 @pytest.mark.system

@@ -136,7 +136,9 @@ impl Audit {
             let is_current = object != Object::Log && zxid == manifest.stamp.zxid && timeline.snapshots.contains(&zxid);
             Some(Item { zxid, object: Object::Part(end.checked_sub(1).filter(|_| is_current)?) })
         });
-        links.last().map(|listed| link(listed.before)).max(manifests.rev().find(is_earlier)).max(part)
+        // LLVM 23 miscompiles a chain of `Option::max` here, and a program that embeds us lacks our .cargo/config.toml.
+        let candidates = [links.last().map(|listed| link(listed.before)), manifests.rev().find(is_earlier), part];
+        candidates.into_iter().flatten().max()
     }
 
     fn check(
