@@ -29,7 +29,7 @@ def test_an_outage_is_reported_once(new_ensemble, tmp_path):
     with away(store):
         ensemble.wait("all warn", lambda: all(is_warned(member) and figure(member, "failures") > 3 for member in members))
         table = zoo_server("status", "--timeout", "30s", "--server", ",".join(member.address for member in members)).stdout
-        assert table.count(REASON) == 1 and f" report that {REASON}" in table and not re.search(UNTRUE, table), table
+        assert table.count(REASON) == 1 and re.search(f"each of .* reports that {REASON}", table) and not re.search(UNTRUE, table), table
         assert any(REASON in warning for warning in fetch(ensemble[1], "/health/ready").json()["warnings"])
         metrics = fetch(ensemble[1], "/metrics").body.decode()
         assert f'zoo_backup_error_info{{reason="{REASON}' in metrics and "zoo_backup_gaps" not in metrics
