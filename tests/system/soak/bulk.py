@@ -12,8 +12,9 @@ from tests.system.lib.frames import ALL, OPEN, Op, set_acl_body, set_data_body
 from tests.system.soak.stage import MEMBERS
 
 BULK = "/soak/bulk"
-KEYS = [f"{BULK}/{number}" for number in range(2000)]
-VALUE_LEN, BATCH, BATCH_SECONDS = 1000, 100, 0.2
+# With long paths, a server's list of recent changes fills in two minutes, as growth.py needs. With short ones, it takes nine.
+KEYS = [f"{BULK}/{number:0200}" for number in range(2000)]
+VALUE_LEN, BATCH, BATCH_SECONDS = 800, 100, 0.2
 SURGE_FACTOR = 8
 
 

@@ -1,8 +1,9 @@
 """The rule for "does not grow in the second half".
 
 Elections, snapshots and faults make every figure swing, but a leak also lifts its low values. So the *level* of a period is
-the lower quartile of its samples. For memory it is the upper quartile, because a snapshot from the leader empties the
-history, which takes two minutes to fill again. Those dips would hide a leak, or feign one.
+the lower quartile of its samples. For memory it is the upper quartile, because a member that loads another tree empties its
+history and its list of recent changes. Those dips would hide a leak, or feign one. So they must be much shorter than a quarter
+of the run: the load of bulk.py fills both again in two minutes.
 
 The level of the last quarter of a run may exceed that of the third quarter only by the tolerance.
 In an hour, the rule finds a steady leak of four tolerances per hour.
