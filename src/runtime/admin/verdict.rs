@@ -76,7 +76,7 @@ pub fn judge(scope: Scope<'_>, seen: &[Seen]) -> Verdict {
     let ensemble = Ensemble::of(scope, seen);
     ensemble.outage().unwrap_or_else(|| match ensemble.problems() {
         problems if problems.is_empty() && ensemble.missing_voters().is_none() => ensemble.healthy(),
-        problems => ensemble.degraded(problems),
+        problems => ensemble.unconfirmed().unwrap_or_else(|| ensemble.degraded(problems)),
     })
 }
 

@@ -8,7 +8,7 @@ use zoo_core::replica::message::ServingState;
 use super::server::Conjunction::{And, Or};
 use super::server::{Server, listed, names};
 use super::standing::{Standing, has_lost_followers};
-use super::{Ensemble, Verdict};
+use super::{Ensemble, Miss, Verdict};
 use crate::admin::health::{Level, State};
 
 impl Ensemble<'_> {
@@ -61,14 +61,10 @@ impl Ensemble<'_> {
     /// Whether the answers contradict the working members. Either those have not noticed yet that their quorum is gone, or
     /// the caller does not reach the others.
     fn is_quorum_in_doubt(&self) -> bool {
-        let votes = |it: &&Server<'_>| matches!(it.role(), Some(ServingState::Leading | ServingState::Following));
-        let voting = BTreeSet::from_iter(self.servers.iter().filter(votes).map(Server::identity));
-        let is_majority = |count: u64| self.voters().is_some_and(|voters| count > voters / 2);
-        let (has_answered, is_deserted) = match self.members() {
-            Some(all) => (all.contains_quorum(voting.into_iter().flatten()), false),
-            // Without the list, a leader's low count is only a doubt, because the voters may have weights.
-            None => (is_majority(voting.len() as u64), self.synced_voters().is_some_and(|it| !is_majority(it.0))),
-        };
+        let has_answered = self.are_quorum(self.servers.iter());
+        // Without the list, a leader's low count is only a doubt, because the voters may have weights.
+        let is_deserted =
+            self.members().is_none() && self.synced_voters().is_some_and(|(synced, all)| synced <= all / 2);
         let may_be_in = |server: &Server<'_>| match server.standing {
             Standing::Reporting => server.role().is_some(),
             Standing::Down | Standing::Disconnected | Standing::Joining => false,
@@ -77,13 +73,34 @@ impl Ensemble<'_> {
         !(self.is_alone() || self.is_standalone() || has_answered) && (is_deserted || !self.may_have_quorum(may_be_in))
     }
 
+    /// The verdict if writes may depend on a silent server. It may be frozen, which the others notice only after a timeout.
+    pub(super) fn unconfirmed(&self) -> Option<Verdict> {
+        let is_silent = |it: &&Server<'_>| it.seen.answer.as_ref().is_err_and(Miss::is_silence) && self.may_vote(it);
+        let silent = Vec::from_iter(self.servers.iter().filter(is_silent).map(Server::name));
+        let is_confirmed = self.leader().is_some() && self.are_quorum(self.working());
+        (!(silent.is_empty() || is_confirmed || self.is_alone() || self.is_standalone())).then(|| {
+            let (verb, them) = if silent.len() == 1 { ("does", "it") } else { ("do", "them") };
+            self.unknown(format!("{} {verb} not answer, and writes may be waiting for {them}", listed(silent, And)))
+        })
+    }
+
+    /// Whether those of the `servers` that lead or follow are a quorum.
+    fn are_quorum<'s>(&self, servers: impl Iterator<Item = &'s Server<'s>>) -> bool {
+        let votes = |it: &&Server<'_>| matches!(it.role(), Some(ServingState::Leading | ServingState::Following));
+        let voting = BTreeSet::from_iter(servers.filter(votes).map(Server::identity));
+        match self.members() {
+            Some(all) => all.contains_quorum(voting.into_iter().flatten()),
+            None => self.voters().is_some_and(|voters| voting.len() as u64 > voters / 2),
+        }
+    }
+
+    fn may_vote(&self, server: &Server<'_>) -> bool {
+        self.members().is_none() || server.is_voter || server.id().is_none() && server.role().is_none()
+    }
+
     /// Whether the voters that `may_serve`, and those that nobody has found, are enough for a quorum.
     fn may_have_quorum(&self, may_serve: impl Fn(&Server<'_>) -> bool) -> bool {
-        let may_vote = |server: &&Server<'_>| match self.members() {
-            Some(_) => server.is_voter || server.id().is_none() && server.role().is_none(),
-            None => true,
-        };
-        let out = self.servers.iter().filter(may_vote).filter(|server| !may_serve(server));
+        let out = self.servers.iter().filter(|server| self.may_vote(server) && !may_serve(server));
         // A named address that has told no id is taken for another voter's.
         let out: BTreeSet<_> = out.map(Server::identity).collect();
         if let Some(all) = self.members().filter(|_| out.iter().all(Result::is_ok)) {

@@ -186,6 +186,10 @@ fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
     let out =
         BTreeSet::from_iter(seen.iter().zip(&verdict.servers).filter(is_out).map(|(it, _)| it.id.ok_or(&it.name)));
     assert!(!is(Level::Degraded) || out.len() < 2 || is_standalone, "no quorum is left: {seen:?} {verdict:?}");
+    let writers = || own().filter(has_role).filter(|it| it.state.accepts_writes());
+    let is_confirmed = writers().count() >= 2 && writers().any(|it| it.role == Some(Leading));
+    let may_be_frozen = seen.iter().any(|it| it.answer.as_ref().is_err_and(Miss::is_silence));
+    assert!(!is(Level::Degraded) || !may_be_frozen || is_confirmed || is_standalone, "frozen: {seen:?} {verdict:?}");
     let sound = own().filter(has_role).filter(|it| it.state.accepts_writes() && it.warnings.is_empty()).count();
     assert!(!is(Level::Healthy) || sound == 3, "healthy means checked: {seen:?} {verdict:?}");
     if own().filter(has_role).any(|health| health.state != State::LeaseOverdue && !is_deserted(health)) {
@@ -220,7 +224,7 @@ fn a_verdict_claims_only_what_is_known() {
         of_addresses(&vec![reported(Health { id: Some(ServerId(1)), ..with(Following, State::Serving) }); 3]),
         "unknown: the ensemble has a quorum, but only 1 of its 3 voters were asked"
     );
-    assert_eq!(of_addresses(&[leader(3), Err(Silent)]), "degraded: server 2 is unreachable");
+    assert_eq!(of_addresses(&[leader(3), Err(Silent), follower()]), "degraded: server 2 is unreachable");
     assert_eq!(
         of_addresses(&[reported(Health { voters: Some(5), ..Health::new(State::Electing) }), Err(Refused)]),
         "unknown: no server that answered accepts writes, but the others could not be asked"
@@ -256,6 +260,16 @@ fn a_member_that_has_not_noticed_the_loss_of_its_quorum_proves_no_service() {
     }
     let beside_observers = of_addresses(&[leader(2), serving(Following), Err(Refused), Err(Refused)]);
     assert!(beside_observers.starts_with("degraded: "), "{beside_observers}");
+}
+
+#[test]
+fn writes_may_wait_for_a_silent_member() {
+    let (follower, overdue) = (|| serving(Following), reported(with(Following, State::LeaseOverdue)));
+    let doubt = "unknown: server 1 does not answer, and writes may be waiting for it";
+    assert_eq!(text(&of_members(&[Err(Silent), follower(), overdue])), doubt);
+    assert_eq!(text(&of_members(&[Err(Silent), leader(2), Err(Refused)])), doubt);
+    assert_eq!(of_addresses(&[Err(Silent), follower(), follower()]), doubt);
+    assert_eq!(of_members(&[Err(Silent), leader(2), follower()]).level, Level::Degraded);
 }
 
 #[test]
