@@ -168,7 +168,8 @@ def test_a_lost_part_of_the_only_snapshot_is_noticed(start_server, tmp_path):
     assert len(timelines(tmp_path)[0]["snapshots"]) == 1
     [part] = tmp_path.glob("1/part/*")
     part.unlink()
-    assert part.name in backup("list", tmp_path, code=1)
+    listed = backup("list", tmp_path, code=1)
+    assert part.name in listed and "  damaged: " in listed
     server.keys |= archiving(tmp_path)
     server.start()
     wait_for("the warning", lambda: is_warned(server))

@@ -50,7 +50,11 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
                 } else {
                     text(&timeline, &spans, period)
                 });
-                problems.extend(archive::spot_check(&*store, &timeline).unwrap_or_else(|error| vec![error]));
+                let found = archive::spot_check(&*store, &timeline).unwrap_or_else(|error| vec![error]);
+                if found.iter().any(ArchiveError::is_damage) && !args.json {
+                    print_text("  damaged: the lines above may include states that cannot be restored\n");
+                }
+                problems.extend(found);
                 if spans.len() > 1 || spans.iter().any(|span| span.from.is_none()) {
                     incomplete.push(number);
                 }

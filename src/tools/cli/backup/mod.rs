@@ -20,7 +20,8 @@ use super::failure::Failure;
 pub(super) enum BackupCommand {
     /// Write one full backup now. The server may be running.
     Create(create::CreateArgs),
-    /// Show an archive's timelines, its gaps, and what can be restored. Exits with 1 for a gap, and 3 without an archive.
+    /// Show an archive's timelines, its gaps, and what can be restored. It reads only a sample of the objects.
+    /// Exits with 1 for a gap or damage, and 3 without an archive.
     List(inspect::InspectArgs),
     /// Read a whole archive, replay it in memory and compare the digests. Exits with 1 if it finds damage.
     Verify(inspect::InspectArgs),

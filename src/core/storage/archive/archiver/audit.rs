@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use crate::ids::Zxid;
 use crate::storage::archive::error::ArchiveError;
-use crate::storage::archive::format::{self, HEADER_LEN, Manifest, log_name};
+use crate::storage::archive::format::{self, HEADER_LEN, Manifest, Part, log_name, manifest_name};
 use crate::storage::archive::store::Store;
 use crate::storage::archive::timeline::{Timeline, read};
 
@@ -18,7 +18,7 @@ const WHOLE_LEN_MAX: usize = 64 << 10;
 /// A spot check does the work of this many rounds. In S3, that takes a few seconds.
 const SPOT_CHECK_ROUNDS: usize = 8;
 
-/// The damage that shows in a timeline's listing and in its newest objects.
+/// The damage that shows in a timeline's listing, in its newest objects, and in the first and last snapshot of each span.
 ///
 /// # Errors
 /// If the store fails.
@@ -28,6 +28,16 @@ pub fn spot_check(store: &dyn Store, timeline: &Timeline) -> Result<Vec<ArchiveE
         audit.try_step(store, timeline)?;
         if audit.position.is_none() {
             break;
+        }
+    }
+    // Retention removes a manifest before its parts. So this listing has the parts of each manifest that can be read later.
+    let parts = timeline.list_parts(store)?;
+    for range in timeline.ranges() {
+        let snapshots = timeline.snapshots_in(&range);
+        let ends =
+            [timeline.first_manifest(store, snapshots)?, timeline.first_manifest(store, snapshots.iter().rev())?];
+        for manifest in ends.iter().flatten() {
+            audit.check_listed(timeline, manifest, &parts);
         }
     }
     Ok(audit.findings.into_values().chain(timeline.lost_end()).collect())
@@ -124,6 +134,23 @@ impl Audit {
             }
         }
         Ok(true)
+    }
+
+    /// Compares a manifest with the lengths of the `listed` parts, unless its snapshot is already known to be damaged.
+    fn check_listed(&mut self, timeline: &Timeline, manifest: &Manifest, listed: &BTreeMap<Part, u64>) {
+        let zxid = manifest.stamp.zxid;
+        if self.findings.keys().any(|item| item.zxid == zxid && item.object != Object::Log) {
+            return;
+        }
+        let parts = (0..manifest.parts).map(|number| manifest.part(number));
+        let error = match parts.map(|part| listed.get(&part).ok_or(part)).sum::<Result<u64, _>>() {
+            Ok(len) if len == manifest.stored_len => return,
+            Ok(_) => {
+                ArchiveError::damaged(&manifest_name(timeline.number, zxid), "one of its parts has another length")
+            }
+            Err(lost) => ArchiveError::Missing { object: lost.name(timeline.number) },
+        };
+        self.findings.insert(Item { zxid, object: Object::Manifest }, error);
     }
 
     fn next(&self, timeline: &Timeline) -> Option<Item> {

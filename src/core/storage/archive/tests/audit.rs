@@ -115,6 +115,29 @@ fn a_spot_check_finds_lost_data() {
 }
 
 #[test]
+fn a_spot_check_finds_lost_and_cut_parts_behind_a_long_log() {
+    let whole = MemoryStore::default();
+    let mut server = archived_server(&whole);
+    server.archiver = archiver(FOREVER, true, 1);
+    for _ in 0..200 {
+        server.write(1);
+        server.round(&whole);
+    }
+    let timeline = Timeline::read(&whole, 1).unwrap();
+    assert!(names(&whole, "/log/").len() > 200 && spot_check(&whole, &timeline).unwrap().is_empty());
+    for name in [25, 115].map(|zxid| names(&whole, &format!("/part/{zxid:016x}"))).concat() {
+        let store = whole.copy();
+        let object = store.objects().remove(&name).unwrap();
+        assert_eq!(spot_check(&store, &timeline).unwrap(), [ArchiveError::Missing { object: name.clone() }]);
+        store.objects().insert(name, object.slice(..object.len() - 1));
+        assert!(matches!(spot_check(&store, &timeline).unwrap()[..], [ArchiveError::Damaged { .. }]));
+    }
+    // Retention removes the manifests first.
+    whole.objects().retain(|name, _| !name.contains(&format!("/{:016x}", 25)) || name.contains("/log/"));
+    assert_eq!(spot_check(&whole, &timeline).unwrap(), []);
+}
+
+#[test]
 fn an_empty_server_reports_an_archive_with_data() {
     let store = MemoryStore::default();
     archived_server(&store);
