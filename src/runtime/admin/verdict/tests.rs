@@ -269,6 +269,7 @@ fn writes_may_wait_for_a_silent_member() {
     assert_eq!(text(&of_members(&[Err(Silent), follower(), overdue])), doubt);
     assert_eq!(text(&of_members(&[Err(Silent), leader(2), Err(Refused)])), doubt);
     assert_eq!(of_addresses(&[Err(Silent), follower(), follower()]), doubt);
+    assert_eq!(of_addresses(&[Err(Silent), leader(3)]), doubt);
     assert_eq!(of_members(&[Err(Silent), leader(2), follower()]).level, Level::Degraded);
 }
 
