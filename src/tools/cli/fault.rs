@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use zoo_core::storage::archive::{Created, Entry, Store, StoreError};
+use zoo_core::storage::archive::{Created, Entry, ObjectStart, Store, StoreError};
 use zoo_runtime::os::fs::faulty::Fault;
 use zoo_runtime::os::process::variables;
 
@@ -94,8 +94,8 @@ impl Store for PanickingStore {
         self.store.list(folder)
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
-        self.store.read(name, len_max)
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
+        self.store.read_start(name, len_max)
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {

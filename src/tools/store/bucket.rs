@@ -9,7 +9,7 @@ use bytes::Bytes;
 use object_store::path::Path;
 use object_store::{Error, GetOptions, ObjectStore, ObjectStoreExt, PutMode};
 use tokio::runtime::Runtime;
-use zoo_core::storage::archive::{Cause, Created, Entry, Store, StoreError};
+use zoo_core::storage::archive::{Cause, Created, Entry, ObjectStart, Store, StoreError};
 use zoo_runtime::datadir::archived::THREAD_NAME;
 
 use super::cloud::{Clients, Cloud, RETRIES_MAX};
@@ -117,13 +117,13 @@ fn describe(error: &Error) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-async fn read(objects: &dyn ObjectStore, path: &Path, len_max: usize) -> Result<Option<Bytes>, Error> {
+async fn read(objects: &dyn ObjectStore, path: &Path, len_max: usize) -> Result<Option<ObjectStart>, Error> {
     let range = (len_max < usize::MAX).then(|| (0..len_max as u64).into());
     match objects.get_opts(path, GetOptions { range, ..GetOptions::default() }).await {
-        Ok(found) => found.bytes().await.map(Some),
+        Ok(found) => Ok(Some(ObjectStart { object_len: found.meta.size, bytes: found.bytes().await? })),
         Err(Error::NotFound { .. }) => Ok(None),
         // An empty object has no first byte. `object_store` reveals the status only in the text.
-        Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(Some(Bytes::new())),
+        Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(Some(ObjectStart::default())),
         Err(error) => Err(error),
     }
 }
@@ -147,7 +147,7 @@ impl Store for BucketStore {
         Ok(objects.chain(found.common_prefixes.iter().filter_map(|folder| entry(folder, None))).collect())
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
         self.request("read", name, async |client, path| read(&*client.objects.plain, path, len_max).await)
     }
 
@@ -162,6 +162,7 @@ impl Store for BucketStore {
         let finish = |(name, task): (&String, Result<tokio::task::JoinHandle<_>, StoreError>)| {
             let task = task?;
             self.request("read", name, async |_, _| task.await?)
+                .map(|found: Option<ObjectStart>| found.map(|whole| whole.bytes))
         };
         names.iter().zip(started).map(finish).collect()
     }

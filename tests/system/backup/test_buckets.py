@@ -1,9 +1,12 @@
 """Buckets work as their owners have set them up, or the error says why not."""
 
+import re
+
 import pytest
 
-from tests.system.backup.helpers import archiving, backup, restore, spans, wait_archived, write, write_snapshots
+from tests.system.backup.helpers import archiving, backup, is_warned, restore, spans, wait_archived, write, write_snapshots
 from tests.system.backup.test_mistakes import add_snapshots
+from tests.system.lib.wait import wait_for
 
 pytestmark = [pytest.mark.moto, pytest.mark.xdist_group("s3")]
 
@@ -39,6 +42,24 @@ def test_a_versioned_bucket_with_object_lock(new_proxy, s3, start_server):
     [(pruned, end)] = spans(store, environment=proxy.environment)
     assert pruned > first and end == last and b"<DeleteMarker>" in s3.send("GET", "/locked?versions", headers=SIGNED)[2]
     backup("verify", store, environment=proxy.environment)
+
+
+def test_a_long_object_that_was_cut_is_noticed(new_proxy, s3, s3_store, start_server):
+    """The server reads only its start, so the length must come from the answer's Content-Range."""
+    environment = new_proxy().environment
+    server = start_server(archiving(s3_store), environment=environment)
+    wait_archived(server, write(server, size=200_000))
+    wait_for("no warning", lambda: not is_warned(server))
+    bucket, prefix = s3_store.removeprefix("s3://").split("/", 1)
+    keys = re.findall("<Key>(.*?)</Key>", s3.send("GET", f"/{bucket}?list-type=2&prefix={prefix}/", headers=SIGNED)[2].decode())
+    objects = {key: s3.send("GET", f"/{bucket}/{key}", headers=SIGNED)[2] for key in keys}
+    key = max(keys, key=lambda key: len(objects[key]))
+    assert len(objects[key]) > 200_000
+    assert s3.send("PUT", f"/{bucket}/{key}", objects[key][:-1], SIGNED)[0] == 200
+    assert "does not have the length" in backup("list", s3_store, code=1, environment=environment)
+    wait_for("the warning", lambda: is_warned(server) and key.removeprefix(f"{prefix}/") in server.log())
+    assert s3.send("PUT", f"/{bucket}/{key}", objects[key], SIGNED)[0] == 200
+    wait_for("the warning ends", lambda: not is_warned(server))
 
 
 def test_a_service_that_refuses_checksums(new_proxy, s3_store, server):

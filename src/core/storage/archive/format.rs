@@ -173,13 +173,16 @@ pub(super) fn object_len(header: &[u8]) -> u64 {
     HEADER_LEN as u64 + u64::from(get_u32(header, BODY_LEN))
 }
 
+/// Checks the header at the `start` of an object, and that the whole object should have `len` bytes.
+pub(super) fn check_len(start: &[u8], len: u64) -> Result<(), &'static str> {
+    header(start)?;
+    if len == object_len(start) { Ok(()) } else { Err("it does not have the length that its header states") }
+}
+
 /// Checks a whole object, and returns its uncompressed body.
 pub(super) fn body(object: &[u8]) -> Result<Vec<u8>, &'static str> {
-    header(object)?;
+    check_len(object, object.len() as u64)?;
     let body = &object[HEADER_LEN..];
-    if body.len() != get_u32(object, BODY_LEN) as usize {
-        return Err("it does not have the length that its header states");
-    }
     if crc32fast::hash(body) != get_u32(object, BODY_CRC) {
         return Err("its body does not match its CRC");
     }

@@ -39,6 +39,15 @@ pub struct Entry {
     pub len: Option<u64>,
 }
 
+/// The outcome of [`Store::read_start`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ObjectStart {
+    /// The object's first bytes.
+    pub bytes: Bytes,
+    /// The length of the whole object.
+    pub object_len: u64,
+}
+
 /// The outcome of [`Store::create`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Created {
@@ -54,8 +63,12 @@ pub enum Created {
 pub trait Store: fmt::Debug + Send + Sync {
     /// The items directly in `folder`, in any order. `""` is the archive itself. A missing folder is empty.
     fn list(&self, folder: &str) -> Result<Vec<Entry>, StoreError>;
-    /// The first `len_max` bytes of an object, or `None` if it does not exist.
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError>;
+    /// The first `len_max` bytes of an object and its length, or `None` if it does not exist.
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError>;
+    /// Like [`Store::read_start`], without the length.
+    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.read_start(name, len_max)?.map(|start| start.bytes))
+    }
     /// Reads several whole objects. A store with a long round trip reads them at the same time.
     fn read_all(&self, names: &[String]) -> Vec<Result<Option<Bytes>, StoreError>> {
         names.iter().map(|name| self.read(name, usize::MAX)).collect()
@@ -105,8 +118,12 @@ impl Store for MemoryStore {
         Ok(entries)
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.objects().get(name).map(|bytes| bytes.slice(..len_max.min(bytes.len()))))
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
+        let start = |object: &Bytes| ObjectStart {
+            bytes: object.slice(..len_max.min(object.len())),
+            object_len: object.len() as u64,
+        };
+        Ok(self.objects().get(name).map(start))
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {

@@ -210,8 +210,8 @@ impl Store for Faulty {
         self.request(|store| store.list(folder))
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
-        self.request(|store| store.read(name, len_max))
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
+        self.request(|store| store.read_start(name, len_max))
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
@@ -235,7 +235,7 @@ impl Store for Refusing {
         self.store.list(folder)
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
         if name == self.refused {
             return Err(StoreError {
                 operation: "read",
@@ -243,7 +243,7 @@ impl Store for Refusing {
                 cause: Cause::Other("denied".to_owned()),
             });
         }
-        self.store.read(name, len_max)
+        self.store.read_start(name, len_max)
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {

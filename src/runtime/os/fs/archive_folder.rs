@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use bytes::Bytes;
-use zoo_core::storage::archive::{Cause, Created, Entry, Store, StoreError};
+use zoo_core::storage::archive::{Cause, Created, Entry, ObjectStart, Store, StoreError};
 
 use super::{folder_sync, owner};
 use crate::os::process;
@@ -57,12 +57,12 @@ fn list(folder: &Path) -> io::Result<Vec<Entry>> {
     Ok(entries)
 }
 
-fn read(path: &Path, len_max: usize) -> io::Result<Option<Bytes>> {
+fn read(path: &Path, len_max: usize) -> io::Result<Option<ObjectStart>> {
     let Some(file) = if_present(File::open(path))? else { return Ok(None) };
-    let mut bytes = Vec::new();
-    bytes.try_reserve_exact(file.metadata()?.len().min(len_max as u64) as usize)?;
+    let (mut bytes, object_len) = (Vec::new(), file.metadata()?.len());
+    bytes.try_reserve_exact(object_len.min(len_max as u64) as usize)?;
     file.take(len_max as u64).read_to_end(&mut bytes)?;
-    Ok(Some(bytes.into()))
+    Ok(Some(ObjectStart { bytes: bytes.into(), object_len }))
 }
 
 /// Creates a folder and its parents durably.
@@ -108,7 +108,7 @@ impl Store for ArchiveFolder {
         list(&self.0.join(folder)).map_err(|error| self.failed("list", folder, &error))
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
         read(&self.0.join(name), len_max).map_err(|error| self.failed("read", name, &error))
     }
 
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(store.create("1/log/a", Bytes::from("first")), Ok(Created::New));
         assert_eq!(store.create("1/log/a", Bytes::from("second")), Ok(Created::Exists));
         assert_eq!(store.read("1/log/a", usize::MAX), Ok(Some("first".into())));
-        assert_eq!(store.read("1/log/a", 2), Ok(Some("fi".into())));
+        assert_eq!(store.read_start("1/log/a", 2), Ok(Some(ObjectStart { bytes: "fi".into(), object_len: 5 })));
         assert_eq!(store.list(""), Ok(vec![Entry { name: "1".to_owned(), len: None }]));
         assert_eq!(fs::read_dir(store.0.join("1/log")).unwrap().count(), 1, "no temporary file is left");
         assert_eq!(fs::metadata(store.0.join("1/log/a")).unwrap().permissions().mode() & 0o777, 0o600);

@@ -1,15 +1,15 @@
 //! Checks that the store still has what it was given, so that the status stays true.
 //!
 //! Each round reads a few objects, from the newest to the oldest, and then begins again. A small archive is thus checked
-//! every few rounds, and a large one within hours. Of a long object, only the header is checked.
+//! every few rounds, and a large one within hours. Of a long object, only the header and the length are checked.
 
 use std::collections::BTreeMap;
 
 use crate::ids::Zxid;
 use crate::storage::archive::error::ArchiveError;
 use crate::storage::archive::format::{self, HEADER_LEN, Manifest, Part, log_name, manifest_name};
-use crate::storage::archive::store::Store;
-use crate::storage::archive::timeline::{Timeline, read};
+use crate::storage::archive::store::{ObjectStart, Store};
+use crate::storage::archive::timeline::Timeline;
 
 /// The objects that one round reads.
 const READS_MAX: usize = 16;
@@ -197,11 +197,12 @@ impl Audit {
     }
 }
 
-/// Returns the header of an object. If the object is short, also checks its body.
+/// Returns the header of an object, and checks its length. If the object is short, also checks its body.
 fn read_header(store: &dyn Store, name: &str) -> Result<bytes::Bytes, ArchiveError> {
-    let object = read(store, name, WHOLE_LEN_MAX)?;
-    if object.len() < WHOLE_LEN_MAX {
-        format::body(&object).map_err(|what| ArchiveError::damaged(name, what))?;
-    }
-    Ok(object.slice(..HEADER_LEN))
+    let start = store.read_start(name, WHOLE_LEN_MAX)?;
+    let ObjectStart { bytes, object_len } = start.ok_or_else(|| ArchiveError::Missing { object: name.to_owned() })?;
+    let is_whole = object_len <= WHOLE_LEN_MAX as u64;
+    let checked = if is_whole { format::body(&bytes).map(drop) } else { format::check_len(&bytes, object_len) };
+    checked.map_err(|what| ArchiveError::damaged(name, what))?;
+    Ok(bytes.slice(..HEADER_LEN))
 }

@@ -183,3 +183,36 @@ fn a_store_that_was_only_unmounted_has_not_vanished() {
     server.round(&store);
     assert_eq!(server.archiver.status().error, None);
 }
+
+#[test]
+fn a_long_object_with_another_length_shows_in_the_status_until_it_is_put_back() {
+    let long = || Options { object_len: 100 << 10, log_len_min: u64::MAX, ..options(FOREVER, true) };
+    let (whole, mut server) = (MemoryStore::default(), Server::standalone(1));
+    server.write(600);
+    server.snapshot();
+    server.write(600);
+    server.snapshot();
+    server.archiver = Archiver::new(long(), Memory::default(), 1);
+    server.round(&whole);
+    server.write(600);
+    server.round(&whole);
+    for folder in ["/log/", "/part/"] {
+        let objects = whole.objects().clone();
+        let found = objects.iter().find(|(name, object)| name.contains(folder) && object.len() > 65 << 10);
+        let (name, object) = found.expect("the audit reads only the start of such an object");
+        for changed in [object.slice(..object.len() - 1), [object, &b"\n"[..]].concat().into()] {
+            let store = whole.copy();
+            server.archiver = Archiver::new(long(), Memory::default(), 1);
+            (0..2).for_each(|_| server.round(&store));
+            assert_eq!(server.archiver.status().error, None);
+            store.objects().insert(name.clone(), changed);
+            let damage = ArchiveError::damaged(name, "it does not have the length that its header states");
+            assert!(spot_check(&store, &Timeline::read(&store, 1).unwrap()).unwrap().contains(&damage), "{name}");
+            (0..4).for_each(|_| server.round(&store));
+            assert_eq!(server.archiver.status().error, Some(damage));
+            store.objects().insert(name.clone(), object.clone());
+            (0..4).for_each(|_| server.round(&store));
+            assert_eq!(server.archiver.status().error, None);
+        }
+    }
+}

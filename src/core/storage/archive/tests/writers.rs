@@ -182,8 +182,8 @@ impl Store for Overwriting {
         self.0.list(folder)
     }
 
-    fn read(&self, name: &str, len_max: usize) -> Result<Option<Bytes>, StoreError> {
-        self.0.read(name, len_max)
+    fn read_start(&self, name: &str, len_max: usize) -> Result<Option<ObjectStart>, StoreError> {
+        self.0.read_start(name, len_max)
     }
 
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError> {
