@@ -117,6 +117,29 @@ def test_advice_follows_from_all_members(new_ensemble):
     assert "Start the voters that are down" in table(*everyone)
 
 
+@pytest.mark.apache
+@pytest.mark.namespaces
+@pytest.mark.system
+@pytest.mark.parametrize(("kinds", "whitelist"), [(["zoo", "apache", "apache"], "srvr,mntr"), (["apache"] * 3, "*")], ids=["mixed", "apache"])
+def test_apaches_claim_to_serve_is_tried(new_ensemble, kinds, whitelist):
+    """Apache's members notice a silent network only after `syncLimit`, which this test never reaches."""
+    keys = {"syncLimit": 600, "zoo.failover": "60s", "4lw.commands.whitelist": whitelist}
+    ensemble = new_ensemble(kinds, network="namespaces", config=keys)
+    leader = ensemble.start([2, 3])
+    ensemble.start([1])
+    follower, everyone = 5 - leader, [member.address for member in ensemble.members.values()]
+    ensemble.wait("all is well", lambda: status(*everyone)["verdict"] == "healthy")
+
+    ensemble.cut({follower}, {1, leader})
+    answer = status(*everyone, timeout_ms=5000)
+    assert answer["verdict"] == "degraded" and answer["servers"][follower - 1]["state"] == "lease_overdue", answer
+    assert "\nserver 1 can stop" not in zoo_server("status", "--can-stop", "1", "--server", everyone[0]).stdout
+
+    ensemble.cut({1}, {leader})
+    assert status(*everyone, timeout_ms=2000)["verdict"] in ("unavailable", "unknown")
+    assert [ensemble[leader].mode(), ensemble[follower].mode()] == ["leader", "follower"]
+
+
 def test_a_named_member_that_cannot_be_asked_does_not_count_for_a_stop(new_ensemble, cleanup):
     """The leader knows that the member follows, but not its warnings."""
     ensemble = new_ensemble()

@@ -18,12 +18,16 @@ impl Ensemble<'_> {
         // available, unless the leader itself blocks the writes, or the other answers leave no quorum.
         let works = self.working().filter_map(Server::health).any(|health| !has_lost_followers(self.scope, health));
         if works && !self.servers.iter().any(|server| self.blocks_writes(server)) {
-            return self.is_quorum_in_doubt().then(|| {
-                let working = Vec::from_iter(self.working().map(Server::name));
-                let (verb, them) = if working.len() == 1 { ("serves", "it") } else { ("serve", "them") };
-                let working = listed(working, And);
-                self.unknown(format!("{working} still {verb}, but too few voters are known to be with {them}"))
-            });
+            let working = Vec::from_iter(self.working().map(Server::name));
+            let (verb, them) = if working.len() == 1 { ("serves", "it") } else { ("serve", "them") };
+            let doubt = if self.is_quorum_in_doubt() {
+                format!("too few voters are known to be with {them}")
+            } else if self.lacks_leader() {
+                "no voter leads a quorum".to_owned()
+            } else {
+                return None;
+            };
+            return Some(self.unknown(format!("{} still {verb}, but {doubt}", listed(working, And))));
         }
         if self.may_serve_elsewhere() {
             let reason = match self.servers.iter().find_map(Server::health) {
@@ -61,16 +65,29 @@ impl Ensemble<'_> {
     /// Whether the answers contradict the working members. Either those have not noticed yet that their quorum is gone, or
     /// the caller does not reach the others.
     fn is_quorum_in_doubt(&self) -> bool {
-        let has_answered = self.are_quorum(self.servers.iter());
+        let has_answered = self.are_quorum(self.servers.iter().filter(|server| server.is_in_quorum()));
         // Without the list, a leader's low count is only a doubt, because the voters may have weights.
         let is_deserted =
             self.members().is_none() && self.synced_voters().is_some_and(|(synced, all)| synced <= all / 2);
         let may_be_in = |server: &Server<'_>| match server.standing {
-            Standing::Reporting => server.role().is_some(),
+            Standing::Reporting => server.is_in_quorum(),
             Standing::Down | Standing::Disconnected | Standing::Joining => false,
             Standing::Vouched(_) | Standing::Misplaced | Standing::Unknown => true,
         };
         !(self.is_alone() || self.is_standalone() || has_answered) && (is_deserted || !self.may_have_quorum(may_be_in))
+    }
+
+    /// Whether every voter is known not to be a working leader. Its followers have then not noticed that yet.
+    fn lacks_leader(&self) -> bool {
+        let may_lead = |server: &Server<'_>| match server.standing {
+            Standing::Reporting => server.role() == Some(ServingState::Leading) && server.is_in_quorum(),
+            Standing::Down => server.seen.answer.as_ref().is_err_and(|miss| *miss != Miss::Refused),
+            Standing::Disconnected | Standing::Joining => false,
+            Standing::Vouched(_) | Standing::Misplaced | Standing::Unknown => true,
+        };
+        let known: BTreeSet<_> = self.servers.iter().filter(|it| self.may_vote(it)).map(Server::identity).collect();
+        self.voters().is_some_and(|voters| known.len() as u64 >= voters)
+            && !(self.is_alone() || self.servers.iter().any(may_lead))
     }
 
     /// The verdict if writes may depend on a silent server. It may be frozen, which the others notice only after a timeout.
@@ -106,13 +123,13 @@ impl Ensemble<'_> {
         if let Some(all) = self.members().filter(|_| out.iter().all(Result::is_ok)) {
             return all.contains_quorum(all.participants().map(|it| it.id).filter(|id| !out.contains(&Ok(*id))));
         }
-        // Apache's server does not tell its voters while it has no leader, nor does a silent one. Most ensembles have three
-        // or more.
+        // Apache's server does not tell its voters while it is outside a quorum, nor does a silent one. Most ensembles have
+        // three or more.
         let is_leaderless = self
             .servers
             .iter()
             .filter_map(Server::health)
-            .any(|it| matches!(it.state, State::NotServing | State::ReadOnly));
+            .any(|it| matches!(it.state, State::NotServing | State::ReadOnly | State::LeaseOverdue));
         let assumed = self.servers.len().max(if is_leaderless || self.servers.iter().any(may_serve) { 3 } else { 1 });
         let voters = self.voters().map_or(assumed, |voters| voters as usize);
         voters.saturating_sub(out.len()) > voters / 2

@@ -27,8 +27,8 @@ const ASK_OTHERS: &str = "Change nothing before you know the state of the other 
     they do not answer here, ask them from another machine. If they are lost for good, see \"Recover from a lost quorum\" \
     in the guide.";
 
-const START_SERVER: &str =
-    "If the server is down, start it. If it runs, check its address and the network to it, and whether it is frozen.";
+const START_SERVER: &str = "If the server is down, read the end of its log, and start it. If it runs, check its address and the \
+    network to it, and whether it is frozen.";
 
 const STOP_STANDALONE: &str = "This server is standalone, so the writes of its clients do not reach the ensemble. If it should \
     be a member, stop it now, and check the server.N lines of its zoo.cfg.";
@@ -41,7 +41,7 @@ const READ_LOG: &str = "Read the server's log. Apache's server gives the reason 
 impl Ensemble<'_> {
     /// What to do about the state of `server`. `None` if nothing is needed, or if the remedy of a warning says it.
     pub(super) fn remedy(&self, server: &Server<'_>) -> Option<String> {
-        let is_beside_members = self.members().is_some() || self.servers.iter().any(is_in_quorum);
+        let is_beside_members = self.members().is_some() || self.servers.iter().any(Server::is_in_quorum);
         let health = server.seen.report().map(|report| &report.health);
         let fixed = match (server.standing, health) {
             (Standing::Down, _) if self.servers.len() == 1 && !self.is_alone() => NAME_OTHERS,
@@ -74,7 +74,7 @@ impl Ensemble<'_> {
         let waits_for = &health.diagnosis.as_ref()?.waits_for;
         let needs_only_votes = own.wait == Wait::Election || own.cause == Cause::VoteIgnored;
         let check = |begin| format!("{begin}, check {}. {COMPARE_SETTINGS}", self.ports_to_check(health));
-        let advice = if self.servers.iter().any(is_in_quorum) {
+        let advice = if self.servers.iter().any(Server::is_in_quorum) {
             check(JOIN_QUORUM)
         } else if self.may_serve_elsewhere() {
             ASK_OTHERS.to_owned()
@@ -108,9 +108,11 @@ impl Ensemble<'_> {
         }
     }
 
-    /// Whether a majority of the voters has answered, with votes that count.
+    /// Whether a majority of the voters has answered, with votes that count. Apache's server gives no reason to doubt its own.
     fn could_elect(&self) -> bool {
-        let counts = |health: &Health| health.diagnosis.as_ref().is_some_and(|it| it.trust == Trust::Complete);
+        let counts = |health: &Health| {
+            health.diagnosis.as_ref().map_or(health.state == State::NotServing, |it| it.trust == Trust::Complete)
+        };
         let counting = self.servers.iter().filter(|server| server.health().is_some_and(counts));
         let ids: BTreeSet<_> = counting.filter_map(Server::id).collect();
         self.members().is_some_and(|all| all.contains_quorum(ids))
@@ -120,10 +122,4 @@ impl Ensemble<'_> {
     fn are_running(&self, ids: &[ServerId]) -> bool {
         ids.iter().all(|id| self.servers.iter().any(|server| server.id() == Some(*id) && server.health().is_some()))
     }
-}
-
-/// Whether the server is in a quorum that has confirmed it lately. It may have a fault all the same.
-fn is_in_quorum(server: &Server<'_>) -> bool {
-    server.role().is_some_and(|role| role != ServingState::Standalone)
-        && server.health().is_some_and(|health| health.state != State::LeaseOverdue)
 }

@@ -5,7 +5,7 @@ use zoo_core::replica::message::ServingState;
 
 use super::seen::Seen;
 use super::standing::Standing;
-use crate::admin::health::{Health, LAG_MAX, Level};
+use crate::admin::health::{Health, LAG_MAX, Level, State};
 
 pub(super) struct Server<'a> {
     pub(super) seen: &'a Seen,
@@ -37,6 +37,12 @@ impl Server<'_> {
 
     pub(super) fn role(&self) -> Option<ServingState> {
         self.health()?.role
+    }
+
+    /// Whether the server is in a quorum that has confirmed it lately. It may have a fault all the same.
+    pub(super) fn is_in_quorum(&self) -> bool {
+        self.role().is_some_and(|role| role != ServingState::Standalone)
+            && self.health().is_some_and(|health| health.state != State::LeaseOverdue)
     }
 
     /// The level of this server alone. `None` if it may be healthy, but was not asked.

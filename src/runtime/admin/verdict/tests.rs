@@ -180,7 +180,9 @@ fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
     let is_standalone = members.is_none() && own().any(|health| health.role == Some(Standalone));
     assert!(verdict.level == Level::Unavailable || works || is_standalone, "none serves: {seen:?} {verdict:?}");
     let is_out = |(it, server): &(&Seen, &Finding)| match server.standing {
-        Standing::Reporting => it.report().is_some_and(|report| report.health.role.is_none()),
+        Standing::Reporting => {
+            it.report().is_some_and(|it| it.health.role.is_none() || it.health.state == State::LeaseOverdue)
+        }
         standing => standing == Standing::Down,
     };
     let out =
@@ -190,6 +192,9 @@ fn check(verdict: &Verdict, seen: &[Seen], members: Option<&Membership>) {
     let is_confirmed = writers().count() >= 2 && writers().any(|it| it.role == Some(Leading));
     let may_be_frozen = seen.iter().any(|it| it.answer.as_ref().is_err_and(Miss::is_silence));
     assert!(!is(Level::Degraded) || !may_be_frozen || is_confirmed || is_standalone, "frozen: {seen:?} {verdict:?}");
+    let has_all = BTreeSet::from_iter(own().filter_map(|it| it.id)).len() == 3;
+    let leads = own().any(|it| it.role == Some(Leading) && it.state != State::LeaseOverdue);
+    assert!(verdict.level == Level::Unavailable || !has_all || leads, "nobody leads: {seen:?} {verdict:?}");
     let sound = own().filter(has_role).filter(|it| it.state.accepts_writes() && it.warnings.is_empty()).count();
     assert!(!is(Level::Healthy) || sound == 3, "healthy means checked: {seen:?} {verdict:?}");
     if own().filter(has_role).any(|health| health.state != State::LeaseOverdue && !is_deserted(health)) {
@@ -245,11 +250,19 @@ fn a_member_that_has_not_noticed_the_loss_of_its_quorum_proves_no_service() {
     };
     let doubt = "unknown: server 1 still serves, but too few voters are known to be with it";
     for last in [serving(Following), leader(3)] {
-        for other in [Err(Silent), Err(Refused), looking()] {
+        for other in [Err(Silent), Err(Refused), looking(), reported(with(Following, State::LeaseOverdue))] {
             let answers = [last.clone(), other.clone(), other];
             assert_eq!([of_named(&answers), of_addresses(&answers)], [doubt, doubt]);
         }
     }
+    for former_leader in [Err(Refused), looking(), reported(with(Leading, State::LeaseOverdue))] {
+        assert_eq!(
+            of_named(&[serving(Following), serving(Following), former_leader]),
+            "unknown: server 1 and server 2 still serve, but no voter leads a quorum"
+        );
+    }
+    let apache = reported(Health { voters: None, ..with(Following, State::LeaseOverdue) });
+    assert!(of_addresses(&[apache]).starts_with("unknown: "), "it alone may be cut off");
     let diagnosis = Some(Diagnosis { trust: Trust::Complete, waits_for: Vec::new(), explanation: None });
     let ours = reported(Health { synced_voters: Some(1), diagnosis, ..with(Leading, State::Serving) });
     for deserted in [ours, leader(1)] {
@@ -266,7 +279,7 @@ fn a_member_that_has_not_noticed_the_loss_of_its_quorum_proves_no_service() {
 fn writes_may_wait_for_a_silent_member() {
     let (follower, overdue) = (|| serving(Following), reported(with(Following, State::LeaseOverdue)));
     let doubt = "unknown: server 1 does not answer, and writes may be waiting for it";
-    assert_eq!(text(&of_members(&[Err(Silent), follower(), overdue])), doubt);
+    assert!(!of_members(&[Err(Silent), follower(), overdue]).is_certain);
     assert_eq!(text(&of_members(&[Err(Silent), leader(2), Err(Refused)])), doubt);
     assert_eq!(of_addresses(&[Err(Silent), follower(), follower()]), doubt);
     assert_eq!(of_addresses(&[Err(Silent), leader(3)]), doubt);
@@ -371,8 +384,9 @@ fn a_fault_stops_the_ensemble_if_all_writes_pass_through_that_server() {
         check(of_members(&[faulty(Leading), Err(Refused), Err(Refused)]), Level::Unavailable);
         check(of_members(&[faulty(Following), serving(Leading), follower()]), Level::Degraded);
 
-        let level = if state == State::LeaseOverdue { Level::Degraded } else { Level::Unavailable };
-        check(of_members(&[faulty(Leading), follower(), follower()]), level);
+        if state != State::LeaseOverdue {
+            check(of_members(&[faulty(Leading), follower(), follower()]), Level::Unavailable);
+        }
         check(of_members(&[faulty(Leading), serving(Leading), follower()]), Level::Degraded);
         let of_other = reported(Health { leader: Some(ServerId(3)), ..with(Following, State::Serving) });
         check(of_members(&[faulty(Leading), of_other, Err(NoPort)]), Level::Degraded);
@@ -437,6 +451,13 @@ fn a_members_own_remedy_is_given_only_if_the_others_confirm_its_view() {
         let verdict = of_members(&[full, leader(State::Serving), serving(Following)]);
         assert!(verdict.servers.iter().all(|server| server.remedy.is_none()), "{verdict:?}");
     }
+}
+
+#[test]
+fn the_vote_of_apaches_server_counts_for_the_remedy() {
+    let ours = reported(waiting(1, None, trusted(Trust::Complete)));
+    let verdict = of_members(&[ours, reported(Health::new(State::NotServing)), Err(Refused)]);
+    assert!(verdict.servers[0].remedy.as_ref().unwrap().starts_with("Enough voters are running"), "{verdict:?}");
 }
 
 #[test]

@@ -84,8 +84,10 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
         let named = survey.asked.len();
         survey.explain_closed_ports();
+        survey.try_sessions(0);
         survey.complete();
         if survey.asked.len() > named {
+            survey.try_sessions(named);
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | this file | who is asked, and in which order |
 //! | `view` | what one server knows about its admin port and about the ensemble |
+//! | `trial` | whether writes get through Apache's servers |
 //! | `admin` | runs an admin command on all members |
 
 pub(super) mod admin;
+mod trial;
 mod view;
 
 use std::collections::BTreeMap;

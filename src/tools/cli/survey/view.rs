@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::Value;
 use zoo_core::ids::ServerId;
 use zoo_core::quorum::{Member, Membership};
-use zoo_runtime::admin::health::Health;
+use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::Srvr;
 use zoo_runtime::admin::verdict::Miss;
 use zoo_runtime::client::{ConnectString, HostPort};
@@ -77,14 +77,11 @@ impl Server {
     }
 
     /// Asks this admin port for the ensemble's configuration.
-    pub(super) async fn view_of_admin_port(mut self, health: &Health) -> Option<View> {
+    pub(super) async fn view_of_admin_port(self, health: &Health) -> Option<View> {
         let view = self.asker.get(&self.address, "/console/api/members").await.ok()?;
         let Some(membership) = view["membership"].as_str() else {
             // Apache's admin server does not show the members' client ports.
-            let configuration = self.asker.get(&self.address, "/commands/configuration").await.ok()?;
-            let address = HostPort { port: configuration["client_port"].as_u64()?.try_into().ok()?, ..self.address };
-            self.credentials.tls = None;
-            return Self::new(address, self.credentials, self.asker.timeout).view(health).await;
+            return self.client_port().await?.view(health).await;
         };
         let membership = Membership::parse_text(membership).ok()?;
         // The list has the admin port first, unless it is unknown. The kind of a port shows when it is asked.
@@ -94,6 +91,14 @@ impl Server {
             (*id, Target { client: next(), admin: next() })
         };
         Some(View { id: health.id, targets: membership.members.keys().map(target).collect(), membership })
+    }
+
+    /// Asks this admin port for its server's client port without TLS.
+    pub(super) async fn client_port(mut self) -> Option<Self> {
+        let configuration = self.asker.get(&self.address, "/commands/configuration").await.ok()?;
+        let address = HostPort { port: configuration["client_port"].as_u64()?.try_into().ok()?, ..self.address };
+        self.credentials.tls = None;
+        Some(Self::new(address, self.credentials, self.asker.timeout))
     }
 
     /// Asks this client port for the ensemble's configuration.
@@ -106,6 +111,7 @@ impl Server {
         };
         let (id, membership) = match by_conf.await {
             Some(found) => found,
+            None if health.state == State::LeaseOverdue => return None,
             None => ask::on_thread(move || self.read_configuration()).await??,
         };
         let target = |member: &Member| {
