@@ -29,18 +29,6 @@ pub struct ConnectRequest<'a> {
 }
 
 impl<'a> ConnectRequest<'a> {
-    /// The request of a new client that wants to write.
-    pub const fn new(timeout_ms: i32) -> Self {
-        Self {
-            protocol_version: 0,
-            last_zxid_seen: Zxid::ZERO,
-            timeout_ms,
-            session: SessionId::NONE,
-            password: &[0; PASSWORD_LEN],
-            read_only: Some(false),
-        }
-    }
-
     /// Decodes the record.
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {

@@ -115,6 +115,11 @@ impl Credentials {
         self.digest().into_iter().fold(builder, |builder, credentials| builder.auth("digest", credentials))
     }
 
+    /// For a port without TLS. An operator who has asked for TLS does not expect a password on the wire.
+    pub(crate) fn for_plaintext(self) -> Self {
+        Self { auth: self.auth.filter(|_| self.tls.is_none()), tls: None, ..self }
+    }
+
     /// `user:password` for the scheme `digest`.
     pub(crate) fn digest(&self) -> Option<&str> {
         self.auth.as_ref().filter(|(scheme, _)| scheme == "digest").map(|(_, credentials)| credentials.as_str())
@@ -253,5 +258,14 @@ mod tests {
         assert!(args.credentials().expect("good files").tls.is_some());
         let error = ConnectArgs { cacert: store("none.pem"), ..args }.credentials().expect_err("no such file");
         assert!(error.contains("none.pem"), "{error}");
+    }
+
+    #[test]
+    fn a_password_that_was_meant_for_tls_never_goes_to_a_plain_port() {
+        let cacert = Some(PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/stores/ca.pem")));
+        let tls = ConnectArgs { cacert, ..ConnectArgs::default() }.credentials().expect("a good file").tls;
+        let plain = Credentials { auth: Some(("digest".into(), "jack:secret".into())), ..Credentials::default() };
+        assert_eq!(Credentials { tls, ..plain.clone() }.for_plaintext().digest(), None);
+        assert_eq!(plain.for_plaintext().digest(), Some("jack:secret"));
     }
 }

@@ -3,6 +3,7 @@
 import json
 import os
 import shutil
+import socket
 import socketserver
 import subprocess
 import threading
@@ -10,6 +11,7 @@ import threading
 import pytest
 
 from tests.system.backup.helpers import start_without_store
+from tests.system.clients.credentials import sasl_keys
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.clocks import DAY, Clock
 from tests.system.lib.commands import client_port_status, private_loopback, status, zoo_server
@@ -120,11 +122,14 @@ def test_advice_follows_from_all_members(new_ensemble):
 @pytest.mark.apache
 @pytest.mark.namespaces
 @pytest.mark.system
-@pytest.mark.parametrize(("kinds", "whitelist"), [(["zoo", "apache", "apache"], "srvr,mntr"), (["apache"] * 3, "*")], ids=["mixed", "apache"])
-def test_apaches_claim_to_serve_is_tried(new_ensemble, kinds, whitelist):
+@pytest.mark.parametrize(
+    ("first", "keys"),
+    [("zoo", {"4lw.commands.whitelist": "srvr,mntr"}), ("apache", {"4lw.commands.whitelist": "*", "localSessionsEnabled": "true"})],
+    ids=["mixed", "local-sessions"],
+)
+def test_apaches_claim_to_serve_is_tried(new_ensemble, first, keys):
     """Apache's members notice a silent network only after `syncLimit`, which this test never reaches."""
-    keys = {"syncLimit": 600, "zoo.failover": "60s", "4lw.commands.whitelist": whitelist}
-    ensemble = new_ensemble(kinds, network="namespaces", config=keys)
+    ensemble = new_ensemble([first, "apache", "apache"], network="namespaces", config=keys | {"syncLimit": 600, "zoo.failover": "60s"})
     leader = ensemble.start([2, 3])
     ensemble.start([1])
     follower, everyone = 5 - leader, [member.address for member in ensemble.members.values()]
@@ -138,6 +143,33 @@ def test_apaches_claim_to_serve_is_tried(new_ensemble, kinds, whitelist):
     ensemble.cut({1}, {leader})
     assert status(*everyone, timeout_ms=2000)["verdict"] in ("unavailable", "unknown")
     assert [ensemble[leader].mode(), ensemble[follower].mode()] == ["leader", "follower"]
+
+
+@pytest.mark.apache
+@pytest.mark.system
+def test_the_trial_logs_in_and_leaves_no_session(new_ensemble, tmp_path):
+    keys = sasl_keys(tmp_path) | {"sessionRequireClientSASLAuth": "true", "4lw.commands.whitelist": "*"}
+    ensemble = new_ensemble(["apache"] * 3, config=keys)
+    leader = ensemble[ensemble.start()]
+    everyone = [member.address for member in ensemble.members.values()]
+    ensemble.wait("all is well", lambda: status(*everyone, options=["--auth", "sasl:jack:secret"])["verdict"] == "healthy")
+    assert int(leader.mntr()["zk_global_sessions"]) == 0 and "Zxid: 0x100000000\n" not in leader.four_letters("srvr")
+    assert not any("authentication scheme" in member.log() for member in ensemble.members.values())
+
+
+def test_no_report_grows_old_while_a_silent_server_is_waited_for(cleanup):
+    answers = [b"Zookeeper version: 3.9.3\nZxid: 0x1\nMode: standalone\nNode count: 5\n"]
+
+    def answer(connection, *_):
+        connection.recv(100)
+        connection.sendall(answers.pop() if answers else b"This ZooKeeper instance is not currently serving requests\n")
+
+    failing = cleanup.enter_context(socketserver.TCPServer(("127.0.0.1", 0), answer))
+    threading.Thread(target=failing.serve_forever, args=[0.05]).start()
+    cleanup.callback(failing.shutdown)
+    silent = cleanup.enter_context(socket.create_server(("127.0.0.1", 0)))
+    said = status(*(f"127.0.0.1:{each.getsockname()[1]}" for each in (failing.socket, silent)), options=["--alone"], timeout_ms=3000)
+    assert (said["verdict"], said["servers"][0]["state"]) == ("unavailable", "not_serving"), said
 
 
 def test_a_named_member_that_cannot_be_asked_does_not_count_for_a_stop(new_ensemble, cleanup):

@@ -127,7 +127,7 @@ impl ArchiveError {
             Self::NoArchive(_) => "check the address; a new archive needs an empty directory or prefix",
             Self::Damaged { .. } | Self::Missing { .. } => {
                 "`zoo-server backup verify` lists all damage. A target before it, or after a later snapshot, can still be \
-                 restored. For a whole backup, run `zoo-server backup create ZOO_CFG --new-timeline`"
+                 restored. Put a good copy of the object back, or run `zoo-server backup create ZOO_CFG --new-timeline` once"
             }
             Self::Offline(_) => {
                 "an archive cannot use tiers such as Glacier or Azure's Archive, because it needs some old objects. Remove \

@@ -92,6 +92,7 @@ fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
             survey.complete();
         }
     }
+    survey.refresh();
     let seen = survey.seen();
     let verdict =
         verdict::judge(if args.alone { Scope::Alone } else { Scope::Ensemble(survey.membership.as_ref()) }, &seen);

@@ -15,8 +15,8 @@ use crate::common::columns::{aligned, printable};
 const HEADINGS: [&str; 10] = ["SERVER", "ID", "ROLE", "STATE", "TRUST", "ZXID", "CLIENTS", "QUOTA", "IO", "NOTE"];
 
 /// The advice for a verdict that is not certain.
-const ASK_MORE: &str = "If a member is missing or has a wrong address, name all members with --server. If a server is unknown, \
-    its NOTE says why. To judge only the servers that you name, add --alone.";
+const ASK_MORE: &str = "If a member is missing or has a wrong address, name all members with --server. If a server gave no \
+    report, its NOTE says why. To judge only the servers that you name, add --alone.";
 
 /// An address, and the verdict on it.
 struct Server<'a> {

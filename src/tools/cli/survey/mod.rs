@@ -12,7 +12,7 @@ mod trial;
 mod view;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use clap::Args;
 use tokio::runtime::Runtime;
@@ -31,6 +31,9 @@ use crate::http::ask::{self, Target};
 /// The default ports.
 const CLIENT_PORT: u16 = 2181;
 const ADMIN_PORT: u16 = 8080;
+
+/// After a survey that has taken longer, the first reports are too old for a verdict.
+const AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The options of the commands that ask all members.
 #[derive(Args, Clone, Debug)]
@@ -75,6 +78,8 @@ pub(super) struct Asked {
     pub(super) answer: Answer,
     /// For a client port: the admin port that has given the health in its place, or why none has.
     admin: Option<Result<HostPort, String>>,
+    /// Whether it has let a session wait. Its own report would hide that.
+    has_stalled: bool,
 }
 
 impl Asked {
@@ -109,15 +114,17 @@ pub(super) struct Survey {
     credentials: Credentials,
     timeout: Duration,
     runtime: Runtime,
+    begun: Instant,
 }
 
 impl Survey {
     /// Asks these addresses.
     pub(super) fn of(addresses: &[HostPort], credentials: Credentials, timeout: Duration) -> Result<Self, String> {
-        let mut survey = Self { asked: Vec::new(), membership: None, credentials, timeout, runtime: ask::runtime()? };
+        let (runtime, begun) = (ask::runtime()?, Instant::now());
+        let mut survey = Self { asked: Vec::new(), membership: None, credentials, timeout, runtime, begun };
         for (address, answer) in addresses.iter().cloned().zip(survey.ask_each(addresses)) {
             let id = answer.as_ref().ok().and_then(|report| report.health.id);
-            survey.asked.push(Asked { address, id, is_named: true, answer, admin: None });
+            survey.asked.push(Asked { address, id, is_named: true, answer, admin: None, has_stalled: false });
         }
         Ok(survey)
     }
@@ -195,11 +202,34 @@ impl Survey {
             named.iter_mut().for_each(|named| named.id = Some(member.id));
             // The operator may have named a port that is closed, while the member answers on its other one.
             if named.is_none_or(|named| named.answer.is_err() && answer.is_ok()) {
-                self.asked.push(Asked { address, id: Some(member.id), is_named: false, answer, admin: None });
+                self.asked.push(Asked {
+                    address,
+                    id: Some(member.id),
+                    is_named: false,
+                    answer,
+                    admin: None,
+                    has_stalled: false,
+                });
             }
         }
         self.find_admin_ports(known);
         self.membership = Some(membership);
+    }
+
+    /// Replaces the reports if they have grown old while another server was waited for.
+    pub(super) fn refresh(&mut self) {
+        if self.asked.len() == 1 || self.begun.elapsed() < AGE_MAX {
+            return;
+        }
+        let is_old = |asked: &Asked| asked.answer.is_ok() && !asked.has_stalled;
+        let port = |asked: &Asked| asked.admin_port().unwrap_or(&asked.address).clone();
+        let answers = self.ask_each(&Vec::from_iter(self.asked.iter().filter(|it| is_old(it)).map(port)));
+        for (asked, answer) in self.asked.iter_mut().filter(|it| is_old(it)).zip(answers) {
+            match (&mut asked.answer, answer) {
+                (Ok(report), Ok(newer)) => (asked.id, report.health) = (asked.id.or(newer.health.id), newer.health),
+                (old, newer) => *old = newer,
+            }
+        }
     }
 
     /// Gives the answers their ids. Returns the configuration, and the ports at which each member may be asked.

@@ -1,15 +1,18 @@
-//! Finds out whether writes get through Apache's servers.
+//! Finds out whether Apache's members are still in touch with their quorum.
 //!
-//! Our members report an overdue lease soon after they lose their quorum. Apache's claim to serve for `syncLimit` ticks.
+//! Our members report an overdue lease soon after they lose it. Apache's claim to serve for `syncLimit` ticks.
 
+use tokio::time::timeout;
 use zoo_runtime::admin::health::State;
-use zoo_runtime::admin::verdict::{Miss, Port};
+use zoo_runtime::admin::verdict::Port;
+use zoo_runtime::client::sasl::Sasl;
 
+use super::view::Server;
 use super::{Asked, Survey};
-use crate::http::ask::is_member;
+use crate::http::ask::{self, is_member};
 
-/// The questions of one trial: for the client port, whether that answers, and for the session.
-const QUESTIONS_MAX: u32 = 3;
+/// The steps of one trial: two to find the client port, two sessions, and the end of the last one.
+const STEPS_MAX: u32 = 5;
 
 impl Survey {
     /// Opens a session on each of Apache's serving members, from this answer on. One that lets it wait has an overdue lease.
@@ -19,43 +22,41 @@ impl Survey {
         };
         let tried = Vec::from_iter((first..self.asked.len()).filter(|&index| needs_trial(&self.asked[index])));
         let jobs = tried.iter().map(|&index| {
-            let (mut server, port) = (self.server(&self.asked[index].address), self.asked[index].port());
-            async move {
-                if port == Some(Port::Admin) {
-                    server = server.client_port().await?;
-                    // A firewall in front of that port says nothing about writes.
-                    server.asker.send(&server.address, "srvr").await.ok()?;
-                }
-                server.asker.try_session(&server.address).await.err()
-            }
+            let asked = &self.asked[index];
+            stalls(self.server(&asked.address), asked.port() == Some(Port::Admin))
         });
-        let misses = self.in_parallel(self.timeout.saturating_mul(QUESTIONS_MAX), jobs);
-        let misses =
-            Vec::from_iter(tried.into_iter().zip(misses).filter_map(|(index, miss)| Some((index, miss.ok()??))));
-        if misses.is_empty() {
-            return;
-        }
-        // The answers are old by now, and the members may have noticed the fault.
-        self.ask_again();
-        for (index, _) in misses.into_iter().filter(|(_, miss)| *miss == Miss::Silent) {
-            if let Ok(report) = &mut self.asked[index].answer
-                && report.health.state.accepts_writes()
-            {
-                report.health.state = State::LeaseOverdue;
+        let results = self.in_parallel(self.timeout.saturating_mul(STEPS_MAX), jobs);
+        for (index, result) in tried.into_iter().zip(results) {
+            let asked = &mut self.asked[index];
+            if let (Ok(true), Ok(report)) = (result, &mut asked.answer) {
+                (report.health.state, asked.has_stalled) = (State::LeaseOverdue, true);
             }
         }
     }
+}
 
-    /// Replaces the reports of the servers that have claimed to accept writes.
-    fn ask_again(&mut self) {
-        let serves = |asked: &Asked| asked.health().is_some_and(|health| health.state.accepts_writes());
-        let port = |asked: &Asked| asked.admin_port().unwrap_or(&asked.address).clone();
-        let answers = self.ask_each(&Vec::from_iter(self.asked.iter().filter(|it| serves(it)).map(port)));
-        for (asked, answer) in self.asked.iter_mut().filter(|it| serves(it)).zip(answers) {
-            match (&mut asked.answer, answer) {
-                (Ok(report), Ok(newer)) => report.health = newer.health,
-                (old, newer) => *old = newer,
-            }
+/// Whether the server lets a session wait. An obstacle on the way there says nothing about its quorum.
+async fn stalls(mut server: Server, is_admin_port: bool) -> bool {
+    if is_admin_port {
+        let Some(client_port) = server.client_port().await else { return false };
+        if client_port.asker.send(&client_port.address, "srvr").await.is_err() {
+            return false;
         }
+        server = client_port;
     }
+    if !lets_session_wait(&server).await {
+        return false;
+    }
+    // It may be the KDC that does not answer.
+    !matches!(server.credentials.sasl.take(), Some((Sasl::Ticket { .. }, _))) || lets_session_wait(&server).await
+}
+
+async fn lets_session_wait(server: &Server) -> bool {
+    let builder = server.session();
+    // A new session is a write. With local sessions it is not, but `sync` still goes to the leader.
+    let open = ask::on_thread(move || builder.connect().inspect(|client| drop(client.sync("/"))));
+    let Ok(client) = timeout(server.asker.timeout, open).await else { return true };
+    // Closing it blocks.
+    ask::on_thread(move || drop(client)).await;
+    false
 }

@@ -10,7 +10,7 @@ use zoo_core::quorum::{Member, Membership};
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::srvr::Srvr;
 use zoo_runtime::admin::verdict::Miss;
-use zoo_runtime::client::{ConnectString, HostPort};
+use zoo_runtime::client::{Builder, ConnectString, HostPort};
 
 use crate::common::connect::Credentials;
 use crate::common::election;
@@ -29,7 +29,7 @@ pub(super) struct View {
 pub(super) struct Server {
     pub(super) address: HostPort,
     pub(super) asker: Asker,
-    credentials: Credentials,
+    pub(super) credentials: Credentials,
 }
 
 impl Server {
@@ -94,11 +94,16 @@ impl Server {
     }
 
     /// Asks this admin port for its server's client port without TLS.
-    pub(super) async fn client_port(mut self) -> Option<Self> {
+    pub(super) async fn client_port(self) -> Option<Self> {
         let configuration = self.asker.get(&self.address, "/commands/configuration").await.ok()?;
         let address = HostPort { port: configuration["client_port"].as_u64()?.try_into().ok()?, ..self.address };
-        self.credentials.tls = None;
-        Some(Self::new(address, self.credentials, self.asker.timeout))
+        Some(Self::new(address, self.credentials.for_plaintext(), self.asker.timeout))
+    }
+
+    /// A client of this port that tries once. `status` must report an outage, and not wait for its end.
+    pub(super) fn session(&self) -> Builder {
+        let builder = self.credentials.client(&self.address.to_string()).connect_timeout(Duration::ZERO);
+        election::patient(builder, || Duration::ZERO)
     }
 
     /// Asks this client port for the ensemble's configuration.
@@ -125,10 +130,7 @@ impl Server {
     /// By default, a client port shows the configuration only to a session. The first byte of that session's id is the last
     /// byte of the server's id.
     fn read_configuration(&self) -> Option<(Option<ServerId>, Membership)> {
-        let builder = self.credentials.client(&self.address.to_string()).connect_timeout(Duration::ZERO);
-        // `status` must report an outage, and not wait for its end.
-        let client =
-            election::patient(builder, || Duration::ZERO).request_timeout(self.asker.timeout).connect().ok()?;
+        let client = self.session().request_timeout(self.asker.timeout).connect().ok()?;
         let (configuration, byte) = (client.config(), (client.session_id().0 >> 56) as u8);
         client.close();
         let membership = Membership::parse_text(str::from_utf8(&configuration.ok()?.0?).ok()?).ok()?;

@@ -1,4 +1,4 @@
-//! One connection to another server: a four-letter command, an empty session, or an HTTP request.
+//! One connection to another server: a four-letter command, or an HTTP request.
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
@@ -18,10 +18,6 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, rustls};
 use zoo_core::quorum::HostPort;
-use zoo_core::wire::connect::ConnectRequest;
-use zoo_core::wire::header::{RequestHeader, Xid};
-use zoo_core::wire::jute::put_frame;
-use zoo_core::wire::op::OpCode;
 use zoo_runtime::admin::verdict::Miss;
 use zoo_runtime::os::net::resolver;
 use zoo_runtime::os::process::limits;
@@ -34,9 +30,6 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 /// The limit on a report that a server polls. That of a leader with 255 learners is 12 KiB long.
 const POLLED_BYTES_MAX: usize = 32 << 10;
-
-/// Apache's server closes a connection that has waited for its session's timeout, so this is longer than a usual question.
-const SESSION_TIMEOUT_MS: i32 = 30_000;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
@@ -65,25 +58,6 @@ impl Asker {
                 Ok(_) | Err(Miss::Closed) => Ok(String::from_utf8_lossy(&response).into_owned()),
                 Err(other) => Err(other),
             }
-        };
-        self.connected(address, talk).await
-    }
-
-    /// Opens a session and closes it. Both are writes, and need neither a login nor a permission.
-    pub(crate) async fn try_session(&self, address: &HostPort) -> Result<(), Miss> {
-        let (mut open, mut close) = (Vec::new(), Vec::new());
-        put_frame(&mut open, |out| ConnectRequest::new(SESSION_TIMEOUT_MS).encode(out));
-        put_frame(&mut close, |out| RequestHeader { xid: Xid(1), op: OpCode::CLOSE_SESSION }.encode(out));
-        let talk = async |mut stream: Box<dyn Stream>| {
-            let exchange = async {
-                for request in [open, close] {
-                    stream.write_all(&request).await?;
-                    let len = stream.read_u32().await?;
-                    tokio::io::copy(&mut (&mut stream).take(len.into()), &mut tokio::io::sink()).await?;
-                }
-                Ok(())
-            };
-            exchange.await.map_err(|error| miss(&error))
         };
         self.connected(address, talk).await
     }

@@ -11,8 +11,9 @@ use futures_lite::future::try_zip;
 use hyper::StatusCode;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
+use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::wire::acl::Id;
-use zoo_core::wire::connect::ConnectRequest;
+use zoo_core::wire::connect::{ConnectRequest, PASSWORD_LEN};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
 use zoo_core::wire::jute::{Put, Reader, put_frame};
@@ -46,7 +47,14 @@ impl Session {
         let pair = UnixStream::pair().and_then(|(own, other)| Ok((own, other.into_std()?)));
         let (stream, other) = pair.map_err(|_| Unavailable::Unresponsive)?;
         inspector.connect(other.into(), peer, identities)?;
-        let connect = ConnectRequest::new(TIMEOUT.as_millis() as i32);
+        let connect = ConnectRequest {
+            protocol_version: 0,
+            last_zxid_seen: Zxid::ZERO,
+            timeout_ms: TIMEOUT.as_millis() as i32,
+            session: SessionId::NONE,
+            password: &[0; PASSWORD_LEN],
+            read_only: Some(false),
+        };
         let (mut session, mut frame) = (Self { stream, last_xid: 0 }, Vec::new());
         put_frame(&mut frame, |out| connect.encode(out));
         session.exchange(&frame, 1).await.map_err(|_| Failure::not_serving())?;
