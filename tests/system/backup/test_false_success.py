@@ -80,12 +80,14 @@ def test_commands_refuse_a_log_that_is_missing_outdated_or_foreign(start_server,
     assert spans(store)[0][1] == last
 
 
-def test_create_notices_damage_in_what_it_builds_on(server, tmp_path):
+@pytest.mark.parametrize("is_cut", [True, False], ids=["cut", "flipped"])
+def test_create_notices_damage_in_what_it_builds_on(server, tmp_path, is_cut):
     """A long object has a whole header, and only the body is damaged."""
     write(server, 3, 100_000)
     backup("create", server.config_file, "--to", tmp_path)
     [log] = tmp_path.glob("1/log/*")
-    log.write_bytes(log.read_bytes()[:-1])
+    whole = log.read_bytes()
+    log.write_bytes(whole[:-1] + (b"" if is_cut else bytes([whole[-1] ^ 1])))
     write(server)
     assert f"{log.name} is damaged" in backup("create", server.config_file, "--to", tmp_path, code=1)
     backup("create", server.config_file, "--to", tmp_path, "--new-timeline")

@@ -220,7 +220,8 @@ fn write(
             Ok(()) if fruitless < FRUITLESS_ROUNDS_MAX => {}
             Ok(()) => {
                 let problem = "the timeline lacks a snapshot, and this server has none that fits; use --new-timeline";
-                return Err(ArchiveError::OutOfReach(problem.to_owned()));
+                let damage = status.error.clone().filter(ArchiveError::is_damage);
+                return Err(damage.unwrap_or_else(|| ArchiveError::OutOfReach(problem.to_owned())));
             }
         }
         thread::sleep(archiver.due().since(clock::now()));
