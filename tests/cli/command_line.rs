@@ -210,6 +210,7 @@ fn startup_errors_report_problem_location_and_remedy() {
     let (code, _, err) = run(dir.path(), &words);
     assert_eq!(code, Some(1));
     assert!(err.contains("no such address") && err.contains("what to do: use an address of this machine"), "{err}");
+    assert!(err.contains("check that the file myid"), "a wrong id selects another machine's address: {err}");
 
     let ensemble = "dataDir=.\ninitLimit=1\nsyncLimit=1\nserver.1=a:1:2;2181\nserver.2=b:1:2;2181\n";
     fs::write(dir.path().join("ensemble.cfg"), ensemble).expect("written");

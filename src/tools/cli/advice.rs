@@ -36,6 +36,10 @@ const STAY_OR_LEAVE: &str = "to stay in the ensemble, put the server.N lines bac
 /// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     match error {
+        StartError::Bind(error @ BindError::NoSuchAddress { .. }) => {
+            let advice = "in an ensemble, first check that the file myid has the N of this machine's server.N line";
+            Failure::new(EXIT_FAILED, error, None, Some(&format!("{}; {advice}", bind(error))))
+        }
         StartError::Bind(error) => Failure::new(EXIT_FAILED, error, None, Some(bind(error))),
         StartError::Executor(_) | StartError::Thread(_) => Failure::new(EXIT_FAILED, error, None, None),
         StartError::Data(Error::Open(OpenError::Locked { .. })) => {
