@@ -179,6 +179,10 @@ pub trait Disk: Send {
     fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
         None
     }
+    /// Whether the log's files are in memory, as on tmpfs. To preallocate a file then takes that memory, and time for each page.
+    fn is_in_memory(&self) -> bool {
+        false
+    }
     /// Length in bytes.
     fn len(&mut self, file: FileId) -> Result<u64, DiskError>;
     /// Describes the file that has this name now, or returns `None` if the name leads to no file.

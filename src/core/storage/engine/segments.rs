@@ -249,7 +249,8 @@ impl LogCore {
             let Plan { segment_len: Some(planned), unproven, .. } = self.gauge.plan else { break };
             // Sessions need space after a long record, also if it fills the disk.
             let len = if needed > planned { needed + shortest } else { planned }.min(longest).max(least);
-            if unproven == 0 || Folder::Log.takes(disk, len + unproven)? {
+            // In memory, the trial would hold up the writes for seconds, and could exceed the limit of the control group.
+            if unproven == 0 || disk.is_in_memory() || Folder::Log.takes(disk, len + unproven)? {
                 match disk.create(&name, len) {
                     Err(DiskError::Full { .. }) => {}
                     created => return Ok((created?, len)),

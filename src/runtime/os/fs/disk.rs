@@ -577,6 +577,10 @@ impl Disk for DataDisk {
         (log.device != snapshots.device).then(|| free_bytes(snapshots.directory()))
     }
 
+    fn is_in_memory(&self) -> bool {
+        folder::is_tmpfs(self.folders[0].directory())
+    }
+
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         let OpenFile { file, name, .. } = self.file(file);
         file_len(file).map_err(|error| disk_error("stat", name, 0, &error))

@@ -141,6 +141,10 @@ impl<D: Disk> Disk for FaultyDisk<D> {
         self.disk.free_bytes_for_snapshots()
     }
 
+    fn is_in_memory(&self) -> bool {
+        self.disk.is_in_memory()
+    }
+
     fn len(&mut self, file: FileId) -> Result<u64, DiskError> {
         self.disk.len(file)
     }

@@ -250,6 +250,11 @@ pub(super) fn free_bytes(folder: &File) -> u64 {
     disk_space_of(folder).ok().filter(|&(_, size)| size > 0).map_or(u64::MAX, |(free, _)| free)
 }
 
+pub(super) fn is_tmpfs(folder: &File) -> bool {
+    const TMPFS_MAGIC: u32 = 0x0102_1994;
+    rustix::fs::fstatfs(folder).is_ok_and(|stat| stat.f_type as u32 == TMPFS_MAGIC)
+}
+
 /// Reserves `len` bytes that read as zeros.
 pub(super) fn reserve(file: &File, len: u64) -> io::Result<()> {
     if libc::off_t::try_from(len).is_err() {

@@ -339,3 +339,9 @@ fn a_write_that_fails_names_file_and_offset() {
         other => panic!("{other:?}"),
     }
 }
+
+#[test]
+fn only_a_tmpfs_is_in_memory() {
+    assert!(open(tempfile::tempdir_in("/dev/shm").expect("a folder").path()).is_in_memory());
+    assert!(!open(folder().path()).is_in_memory());
+}
