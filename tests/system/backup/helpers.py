@@ -47,9 +47,10 @@ def spans(store, **options):
 
 
 def has_all_writes(store, last, **options):
-    """For an ensemble. A member that starts late gets a snapshot of the empty tree, so the archive may begin with an epoch."""
+    """For an ensemble. A member that starts late gets a snapshot of the empty tree, so the archive may begin with an epoch,
+    or with its first transaction, which sets the key for sessions."""
     [(first, end)] = spans(store, **options)
-    return first is not None and first & 0xFFFF_FFFF == 0 and end == last
+    return first is not None and first & 0xFFFF_FFFF <= 1 and end == last
 
 
 def figure(server, name):
