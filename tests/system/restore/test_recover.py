@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.backup.helpers import wait_archived
-from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, write
+from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, wait_logged, write
 from tests.system.lib.client import OK, Client, Refused
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.wait import holds_for
@@ -78,6 +78,7 @@ def test_the_list_stays(new_ensemble):
     client = Client(ensemble[1])
     assert client.sync() == OK
     fails(3, "in use", "recover", ensemble[1].config_file)
+    wait_logged(ensemble, 1, {name for name in names if name.startswith("check")})
     ensemble.kill(1, 2, 3)
     old = ensemble.back_up(3)
     for identity in 2, 3:
