@@ -53,7 +53,9 @@ def check_serve(ensemble, ids, names):
 
 def wait_logged(ensemble, identity, names):
     """A write needs only a quorum. So even the member that has acknowledged it to the client may not have logged it yet."""
-    ensemble.wait(f"server {identity} has logged the writes", lambda: all(ensemble[identity].has_on_disk(f"/{it}".encode()) for it in names))
+    ensemble.wait(
+        f"server {identity} has logged the writes", lambda: all(ensemble[identity].has_on_disk(f"/{it}".encode()) for it in names)
+    )
 
 
 def check_wait(ensemble, ids, seconds=WATCH_SECONDS):
