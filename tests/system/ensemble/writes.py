@@ -51,11 +51,11 @@ def check_serve(ensemble, ids, names):
     return names | write(ensemble, min(ids), f"check-{ensemble.sequence()}", 1)
 
 
-def wait_logged(ensemble, identity, names):
-    """A write needs only a quorum. So even the member that has acknowledged it to the client may not have logged it yet."""
-    ensemble.wait(
-        f"server {identity} has logged the writes", lambda: all(ensemble[identity].has_on_disk(f"/{it}".encode()) for it in names)
-    )
+def check_serve_and_store(ensemble, ids, names):
+    """Like `check_serve`, for a first member that must survive alone. A write needs only a quorum, and `sync` needs no disk."""
+    [last] = check_serve(ensemble, ids, names) - names
+    ensemble.wait(f"server {min(ids)} has {last} on its disk", lambda: ensemble[min(ids)].has_on_disk(f"/{last}".encode()))
+    return names | {last}
 
 
 def check_wait(ensemble, ids, seconds=WATCH_SECONDS):

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.system.backup.helpers import wait_archived
-from tests.system.ensemble.writes import QUICK, check_serve, check_wait, wait_diverged, wait_logged, write
+from tests.system.ensemble.writes import QUICK, check_serve, check_serve_and_store, check_wait, wait_diverged, write
 from tests.system.lib.client import OK, Client, Refused
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.wait import holds_for
@@ -39,7 +39,7 @@ def lose_three_of_five(ensemble):
     ensemble.kill(2)
     ensemble.wait_settled()
     client = Client(ensemble[1])
-    names = check_serve(ensemble, [1], names | write(ensemble, 1, "most"))
+    names = check_serve_and_store(ensemble, [1], names | write(ensemble, 1, "most"))
     assert client.sync() == OK
     ensemble.kill(1)
     client = Client(ensemble[ensemble.wait_settled()], **client.ticket())
@@ -74,11 +74,11 @@ def test_three_of_five_are_destroyed(new_ensemble, keys):
 def test_the_list_stays(new_ensemble):
     """The lost servers are replaced. They form no empty ensemble, and an old volume does not rejoin"""
     ensemble = new_ensemble(config=QUICK)
-    names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))
+    names = write(ensemble, ensemble.start(), "all")
     client = Client(ensemble[1])
+    names = check_serve_and_store(ensemble, ensemble.ids, names)
     assert client.sync() == OK
     fails(3, "in use", "recover", ensemble[1].config_file)
-    wait_logged(ensemble, 1, {name for name in names if name.startswith("check")})
     ensemble.kill(1, 2, 3)
     old = ensemble.back_up(3)
     for identity in 2, 3:
@@ -103,7 +103,7 @@ def test_the_list_stays(new_ensemble):
 @pytest.mark.system
 def test_one_survivor_and_a_backup_that_reaches_further(new_ensemble, tmp_path):
     ensemble = new_ensemble(config=QUICK | archiving(tmp_path))
-    names = check_serve(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))
+    names = check_serve_and_store(ensemble, ensemble.ids, write(ensemble, ensemble.start(), "all"))
     assert Client(ensemble[1]).sync() == OK
     ensemble.kill(1)
     # As if it had never reached the store.

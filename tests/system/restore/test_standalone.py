@@ -4,7 +4,7 @@ import shlex
 
 import pytest
 
-from tests.system.ensemble.writes import QUICK, check_serve, read_names, start_in_turn, wait_diverged, wait_logged, write
+from tests.system.ensemble.writes import QUICK, check_serve, check_serve_and_store, read_names, start_in_turn, wait_diverged, write
 from tests.system.lib.client import Client
 from tests.system.restore.archives import fails, succeeds
 
@@ -15,8 +15,7 @@ def lose_quorum(ensemble):
     """Kills all members. Member 1 has been a follower, and has the returned znodes."""
     names = write(ensemble, ensemble.start([2, 3]), "before")
     ensemble.start([1])
-    earlier, names = names, check_serve(ensemble, [1], names)
-    wait_logged(ensemble, 1, names - earlier)
+    names = check_serve_and_store(ensemble, [1], names)
     ensemble.kill(1, 2, 3)
     return names
 
