@@ -237,6 +237,10 @@ def test_volumes_of_apache(docker):
 def test_gvisor(docker):
     with docker.server("--runtime=runsc", "-p", "2181:2181") as name:
         serves_kazoo(docker, name)
+        # gVisor gives no event of its own for the end of a connection, if that arrives with the response.
+        ask = "for _ in $(seq 200); do zoo-server status --alone --server 127.0.0.1; done; true"
+        said = docker("exec", name, "bash", "-c", ask)
+        assert len(re.findall(r"standalone +serving", said)) == 200, [line for line in said.splitlines() if "unavailable" in line]
 
 
 def test_compose_survives_its_leader(docker):

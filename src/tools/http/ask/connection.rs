@@ -2,6 +2,8 @@
 
 use std::io::{self, ErrorKind};
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_lite::future::{or, pending};
@@ -12,8 +14,9 @@ use hyper::header::{AUTHORIZATION, CONNECTION, HOST};
 use hyper::{Method, Request};
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::net::tcp::OwnedReadHalf;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use tokio_rustls::{TlsConnector, rustls};
@@ -33,6 +36,22 @@ const POLLED_BYTES_MAX: usize = 32 << 10;
 
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
+
+/// Reads until the socket would block. tokio itself stops after a short read unless it sees `EPOLLRDHUP`, which gVisor may
+/// never report. It would then miss an end that arrives with the last bytes, and only that end completes a response.
+struct Draining(OwnedReadHalf);
+
+impl AsyncRead for Draining {
+    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        loop {
+            ready!(self.0.as_ref().poll_read_ready(cx))?;
+            match self.0.try_read(buffer.initialize_unfilled()) {
+                Err(error) if error.kind() == ErrorKind::WouldBlock => {}
+                read => return Poll::Ready(read.map(|len| buffer.advance(len))),
+            }
+        }
+    }
+}
 
 /// A request to an admin port.
 #[derive(Clone, Debug, Default)]
@@ -131,6 +150,8 @@ impl Asker {
         let all = async {
             let stream = TcpStream::connect(addresses.as_slice()).await.map_err(|error| miss(&error))?;
             stream.set_nodelay(true).map_err(|error| miss(&error))?;
+            let (reader, writer) = stream.into_split();
+            let stream = tokio::io::join(Draining(reader), writer);
             match &self.tls {
                 Some(tls) => talk(secure(stream, tls, &address.host).await?).await,
                 None => talk(Box::new(stream)).await,
@@ -140,7 +161,7 @@ impl Asker {
     }
 }
 
-async fn secure(stream: TcpStream, tls: &Connector, host: &str) -> Result<Box<dyn Stream>, Miss> {
+async fn secure(stream: impl Stream + 'static, tls: &Connector, host: &str) -> Result<Box<dyn Stream>, Miss> {
     match TlsConnector::from(tls.config()).connect(tls.name(host).map_err(Miss::Tls)?, stream).await {
         Ok(stream) => Ok(Box::new(stream)),
         Err(error) if error.kind() == ErrorKind::UnexpectedEof => Err(Miss::Tls(CLOSED_IN_HANDSHAKE.to_owned())),
