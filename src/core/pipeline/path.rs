@@ -1,7 +1,9 @@
 //! Finds the parent path for a create or delete. As in Apache, this step comes before full [path
 //! validation](crate::wire::path).
 
-use memchr::{memchr, memrchr};
+use memchr::memchr;
+
+use crate::wire::path::last_slash;
 
 /// The znode that holds the configuration.
 pub const CONFIG_PATH: &str = "/zookeeper/config";
@@ -13,7 +15,7 @@ const SPECIAL: [&str; 4] = ["/", "/zookeeper", "/zookeeper/quota", CONFIG_PATH];
 /// contains a slash and no NUL. The full validation comes later. If the check fails, the result is `None`, and the
 /// request must fail with BAD_ARGUMENTS.
 pub(super) fn parent_for_create(path: &str) -> Option<&str> {
-    match memrchr(b'/', path.as_bytes()) {
+    match last_slash(path) {
         Some(_) if memchr(0, path.as_bytes()).is_some() => None,
         Some(0) => Some("/"),
         Some(slash) => Some(&path[..slash]),

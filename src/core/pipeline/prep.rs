@@ -102,6 +102,16 @@ impl ZnodeState<'_> {
     }
 }
 
+/// What the earlier operations of a multi have changed.
+struct Overlay {
+    /// The znodes by path. A deleted znode maps to `None`.
+    znodes: HashMap<String, Option<Pending>, FixedState>,
+    /// The same paths in order, so that a recursive delete finds those of its subtree. Paths are added only while one of
+    /// those remains to be prepared.
+    sorted: BTreeSet<String>,
+    recursive_deletes_left: usize,
+}
+
 /// Prepares the operations of one request.
 pub(super) struct Prep<'p> {
     view: &'p View,
@@ -115,12 +125,8 @@ pub(super) struct Prep<'p> {
     check_cache: CheckCache,
     /// How many more bytes of ACLs this request may use.
     acl_bytes_left: usize,
-    /// In a multi: the znodes that its earlier operations have changed, by path. A deleted znode maps to `None`.
-    pending: Option<HashMap<String, Option<Pending>, FixedState>>,
-    /// The same paths in order, so that a recursive delete finds those of its subtree. Paths are added only while one of
-    /// those remains to be prepared.
-    sorted: BTreeSet<String>,
-    recursive_deletes_left: usize,
+    /// Only a multi has one.
+    pending: Option<Box<Overlay>>,
     /// Whether the request's path was null and has been replaced with the empty path.
     pub(super) is_path_null: bool,
     /// Whether operations that add data are rejected for lack of memory.
@@ -146,8 +152,6 @@ impl<'p> Prep<'p> {
             check_cache: CheckCache::default(),
             acl_bytes_left: options.txn_bytes_max,
             pending: None,
-            sorted: BTreeSet::new(),
-            recursive_deletes_left: 0,
             is_path_null: false,
             refuses_growth: false,
             exceeded: Cell::new(None),
@@ -160,9 +164,12 @@ impl<'p> Prep<'p> {
         ops: &[MultiOp<'a>],
         request_len: usize,
     ) -> Result<Vec<SubTxn<'a>>, FailedMulti<'a>> {
-        self.pending = Some(HashMap::with_capacity_and_hasher(ops.len(), FixedState::with_seed(self.view.hash(b""))));
         let is_recursive = |op: &&MultiOp<'_>| matches!(op, MultiOp::KeeperWrite(KeeperWrite::RemoveRecursive(_)));
-        self.recursive_deletes_left = ops.iter().filter(is_recursive).count();
+        self.pending = Some(Box::new(Overlay {
+            znodes: HashMap::with_capacity_and_hasher(ops.len(), FixedState::with_seed(self.view.hash(b""))),
+            sorted: BTreeSet::new(),
+            recursive_deletes_left: ops.iter().filter(is_recursive).count(),
+        }));
         let mut subs = Vec::with_capacity(ops.len());
         let mut descendants = Descendants::new(self.options, request_len);
         while let Some(op) = ops.get(subs.len()) {
@@ -423,7 +430,7 @@ impl<'p> Prep<'p> {
     /// Looks up a znode, including the effects of earlier operations in the multi.
     fn lookup(&self, path: &str) -> Option<ZnodeState<'_>> {
         if let Some(pending) = &self.pending
-            && let Some(znode) = pending.get(path)
+            && let Some(znode) = pending.znodes.get(path)
         {
             return znode.as_ref().map(|znode| ZnodeState {
                 is_new: znode.is_new,
@@ -448,12 +455,12 @@ impl<'p> Prep<'p> {
 
     fn set_pending(&mut self, path: &str, znode: Option<Pending>) {
         let Some(pending) = &mut self.pending else { return };
-        if let Some(known) = pending.get_mut(path) {
+        if let Some(known) = pending.znodes.get_mut(path) {
             *known = znode;
         } else {
-            pending.insert(path.to_owned(), znode);
-            if self.recursive_deletes_left > 0 {
-                self.sorted.insert(path.to_owned());
+            pending.znodes.insert(path.to_owned(), znode);
+            if pending.recursive_deletes_left > 0 {
+                pending.sorted.insert(path.to_owned());
             }
         }
     }

@@ -1,8 +1,8 @@
 //! The digest of a tree (Apache's `DigestCalculator` and `AdHash`): a CRC32 for each znode, and their wrapping sum.
 //!
-//! A znode's CRC covers its path, data and stat, in that order, so the CRC of path and data can be cached. When only
-//! the stat changes, only the 60 bytes of the stat must be hashed again. This case is common, because a parent's stat
-//! changes whenever a child is created or deleted.
+//! A znode stores its CRC, which covers its path, data and stat, in that order. A CRC is linear. So when only the stat
+//! changes, only the 60 bytes of its difference must be hashed. This case is common, because a parent's stat changes
+//! whenever a child is created or deleted.
 //!
 //! Znodes below `/zookeeper` are excluded, because each server updates quotas there independently. `/zookeeper` itself
 //! is included.
@@ -14,6 +14,7 @@ use smallvec::SmallVec;
 
 use super::stat::StatPersisted;
 use crate::ids::Zxid;
+use crate::time::WallTime;
 
 /// The number of zxids between digest samples (`DataTree.DIGEST_LOG_INTERVAL`).
 pub const HISTORY_INTERVAL: i64 = 128;
@@ -56,7 +57,8 @@ pub(super) fn to_ascii(digest: u32, path: &str, data: &[u8], stat: &StatPersiste
     hasher.update(&bytes[..len]);
     if data.len() <= REHASHED_BYTES_MAX {
         hasher.update(data);
-        return node_digest(hasher.finalize(), stat);
+        hasher.update(&encode(stat));
+        return hasher.finalize();
     }
     // A CRC is linear, so the data need not be read again.
     let mut hasher = Hasher::new_with_initial(crc32fast::hash(path.as_bytes()) ^ hasher.finalize());
@@ -69,18 +71,41 @@ pub(super) fn is_excluded(path: &str) -> bool {
     path.starts_with("/zookeeper/")
 }
 
-/// The CRC of a znode's path and data. [`node_digest`] extends it with the stat. The root's path is hashed as "".
-pub(super) fn prefix_crc(path: &str, data: Option<&[u8]>) -> u32 {
+/// A znode's digest. The root's path is hashed as "".
+#[inline]
+pub(super) fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
+    let stat = encode(stat);
     let mut hasher = Hasher::new();
     if path != "/" {
         hasher.update(path.as_bytes());
     }
     hasher.update(data.unwrap_or_default());
+    hasher.update(&stat);
     hasher.finalize()
 }
 
-/// Computes a znode's digest from its stat and from `prefix_crc`, the CRC of its path and data.
-pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
+/// What a znode's `digest` becomes if only its stat changes.
+#[inline]
+pub(super) fn with_stat(digest: u32, before: &StatPersisted, after: &StatPersisted) -> u32 {
+    let difference = StatPersisted {
+        czxid: Zxid(before.czxid.0 ^ after.czxid.0),
+        mzxid: Zxid(before.mzxid.0 ^ after.mzxid.0),
+        ctime: WallTime(before.ctime.0 ^ after.ctime.0),
+        mtime: WallTime(before.mtime.0 ^ after.mtime.0),
+        pzxid: Zxid(before.pzxid.0 ^ after.pzxid.0),
+        ephemeral_owner: before.ephemeral_owner ^ after.ephemeral_owner,
+        version: before.version ^ after.version,
+        cversion: before.cversion ^ after.cversion,
+        aversion: before.aversion ^ after.aversion,
+    };
+    // CRC32 inverts its state at the start and at the end. Only the part between is linear.
+    let mut hasher = Hasher::new_with_initial(!0);
+    hasher.update(&encode(&difference));
+    digest ^ !hasher.finalize()
+}
+
+#[inline]
+fn encode(stat: &StatPersisted) -> [u8; STAT_LEN] {
     let mut bytes = [0; STAT_LEN];
     let (longs, rest) = bytes.split_at_mut(40);
     let numbers = [stat.czxid.0, stat.mzxid.0, stat.pzxid.0, stat.ctime.0, stat.mtime.0];
@@ -92,9 +117,7 @@ pub(super) fn node_digest(prefix_crc: u32, stat: &StatPersisted) -> u32 {
         *slot = number.to_be_bytes();
     }
     owner.copy_from_slice(&stat.ephemeral_owner.to_be_bytes());
-    let mut hasher = Hasher::new_with_initial(prefix_crc);
-    hasher.update(&bytes);
-    hasher.finalize()
+    bytes
 }
 
 /// The digest of the tree immediately after a transaction.
@@ -137,7 +160,6 @@ impl History {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::time::WallTime;
 
     #[test]
     fn node_digest_is_the_crc_of_path_data_and_stat() {
@@ -160,12 +182,14 @@ mod tests {
             all.extend(number.to_be_bytes());
         }
         all.extend((-9_i64).to_be_bytes());
-        assert_eq!(node_digest(prefix_crc("/a", Some(b"data")), &stat), crc32fast::hash(&all));
+        assert_eq!(node_digest("/a", Some(b"data"), &stat), crc32fast::hash(&all));
+        let other = StatPersisted { cversion: -1, ..StatPersisted::default() };
+        assert_eq!(with_stat(node_digest("/a", Some(b"data"), &other), &other, &stat), crc32fast::hash(&all));
         for data in [&b"data"[..], &[7; REHASHED_BYTES_MAX + 1]] {
-            let digest = |path| node_digest(prefix_crc(path, Some(data)), &stat);
+            let digest = |path| node_digest(path, Some(data), &stat);
             assert_eq!(to_ascii(digest("/ä/b€"), "/ä/b€", data, &stat), digest("/?/b?"));
         }
-        assert_eq!(prefix_crc("/", None), 0, "the root counts as the empty path");
+        assert_eq!(node_digest("/", None, &stat), node_digest("", None, &stat), "the root counts as the empty path");
         assert!(is_excluded("/zookeeper/config") && !is_excluded("/zookeeper") && !is_excluded("/zookeeper2"));
     }
 

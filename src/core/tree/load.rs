@@ -122,7 +122,7 @@ impl Part {
             None => drop(self.lists.insert(znode.acl_id(), (1, path.clone()))),
         }
         if znode.kind() != OwnerKind::Persistent {
-            self.owned.push((znode.kind(), znode.stat.ephemeral_owner, path.clone()));
+            self.owned.push((znode.kind(), stat.ephemeral_owner, path.clone()));
         }
         let is_nearly_full = znode.is_nearly_full() || znode.data_len() >= self.value_bytes_high;
         self.nearly_full.extend(is_nearly_full.then(|| path.clone()));

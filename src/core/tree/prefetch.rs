@@ -15,6 +15,8 @@ use crate::wire::txn::{SubTxn, Txn, TxnHeader};
 /// Smaller trees fit in the CPU caches. Prefetching multiplies read throughput by 1.1 with 30,000 znodes, by 1.6 with a
 /// million, and by 2 with 5 million.
 const ZNODES_MIN: usize = 20_000;
+/// Writes miss the caches in a much smaller tree. Each moves its znode, and fills the caches with its record and response.
+const WRITTEN_ZNODES_MIN: usize = 1_000;
 /// Longer paths are not prefetched, so that hashing them twice cannot exceed a caller's limit on its work.
 const PATH_LEN_MAX: usize = 256;
 
@@ -76,7 +78,7 @@ impl View {
             _ => "",
         });
         if matches!(group[0].txn, Txn::Create(_) | Txn::Delete { .. }) {
-            self.prefetch_siblings(&paths);
+            self.prefetch_siblings(&paths.map(str::as_bytes));
         } else {
             self.prefetch(&paths.map(str::as_bytes));
         }
@@ -84,7 +86,7 @@ impl View {
 
     /// Prefetches for the first [`AHEAD_MAX`] of `writes`. Each is the operation and the body of a request or transaction.
     pub fn prefetch_writes<'b>(&self, writes: impl Iterator<Item = (OpCode, &'b [u8])>) {
-        if !self.exceeds_caches() {
+        if self.node_count() < WRITTEN_ZNODES_MIN {
             return;
         }
         let (mut paths, mut len, mut changes_children) = ([&[][..]; AHEAD_MAX], 0, false);
@@ -94,7 +96,7 @@ impl View {
         }
         // The cache misses of a single write have nothing to overlap with.
         if len > 1 && changes_children {
-            self.prefetch_siblings(&paths.map(|path| str::from_utf8(path).unwrap_or_default()));
+            self.prefetch_siblings(&paths);
         } else if len > 1 {
             self.prefetch(&paths[..len]);
         }
@@ -110,10 +112,12 @@ impl View {
 
     /// Prefetches the znodes at `paths` and their entries in the parent's child map, to speed up creating or deleting
     /// them. Uses only the first path's parent, on the assumption that most of the znodes are siblings.
-    pub(super) fn prefetch_siblings(&self, paths: &[&str; AHEAD_MAX]) {
-        self.prefetch(&paths.map(str::as_bytes));
-        if let Some(parent) = split_path(paths[0]).and_then(|(parent, _)| self.znode(parent)) {
-            parent.prefetch_children(self.seed, &paths.map(|path| split_path(path).map_or("", |(_, name)| name)));
+    pub(super) fn prefetch_siblings(&self, paths: &[&[u8]; AHEAD_MAX]) {
+        self.prefetch(paths);
+        let Some((parent, name)) = str::from_utf8(paths[0]).ok().and_then(split_path) else { return };
+        if let Some(parent) = self.znode(parent) {
+            let name_start = paths[0].len() - name.len();
+            parent.prefetch_children(self.seed, &paths.map(|path| path.get(name_start..).unwrap_or_default()));
         }
     }
 }

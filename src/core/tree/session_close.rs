@@ -41,7 +41,7 @@ impl Tree {
         for together in paths.chunks(AHEAD_MAX) {
             // Prefetch only for a full chunk of `AHEAD_MAX` paths. For fewer paths it does not pay off.
             if let Some(together) = together.first_chunk::<AHEAD_MAX>() {
-                self.head.prefetch_siblings(&together.each_ref().map(|path| &**path));
+                self.head.prefetch_siblings(&together.each_ref().map(|path| path.as_bytes()));
             }
             for path in together {
                 if self.delete_ephemeral(path, session, zxid, changes).is_err() {

@@ -13,7 +13,7 @@ mod succession;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::digest::{is_excluded, node_digest, prefix_crc};
+use super::digest::{is_excluded, node_digest};
 use super::ephemeral_type::{OwnerKind, OwnerOptions};
 use super::*;
 use crate::ids::{SessionId, Zxid};
@@ -86,8 +86,7 @@ fn check(view: &View) {
             children.entry(if parent.is_empty() { "/" } else { parent }).or_default().insert(name);
         }
         if !is_excluded(path) {
-            let crc = prefix_crc(path, znode.data());
-            digest = digest.wrapping_add(node_digest(crc, &znode.persisted()).into());
+            digest = digest.wrapping_add(node_digest(path, znode.data(), &znode.persisted()).into());
         }
         data_size += path.encode_utf16().count() + znode.data().map_or(0, <[u8]>::len);
         if let Some(owner) = znode.owner() {

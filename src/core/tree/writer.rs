@@ -13,11 +13,11 @@ use std::sync::Arc;
 
 use super::acl_table::{AclEntry, AclId, Interner};
 use super::defragment::{Defragmentation, Defragmenter};
-use super::digest::{History, ZxidDigest};
+use super::digest::{History, Sum, ZxidDigest};
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
 use super::map::{AHEAD_MAX, Heap, HeapStats, Map, SharedBytes, SharedStr, keeping_spares, release_spares};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, STATS_NAME, StatsTrack, quota_subject, stats_path};
-use super::recent::{RecentChange, RecentChanges};
+use super::recent::RecentChanges;
 use super::sort::sort_paths;
 use super::stat::StatPersisted;
 use super::subtrees::{Subtrees, Usage};
@@ -158,6 +158,14 @@ pub struct Tree {
     retired_before: usize,
     /// The TTL znodes that were created, and those that were deleted, since the last `take_ttl_counts`.
     ttl_counts: (u64, u64),
+}
+
+/// What the event and the quota need of a deleted znode.
+struct Removed {
+    path: SharedStr,
+    /// See [`Change::acl`].
+    acl: Option<Arc<AclEntry>>,
+    bytes: usize,
 }
 
 /// The resulting stat, if any, or the reason why the transaction failed.
@@ -387,9 +395,8 @@ impl Tree {
         if let Some(recent) = &mut self.head.recent {
             let open = self.head.acls.get(AclId::OPEN);
             for change in changes[first_change..].iter().filter(|change| change.tables != Tables::Child) {
-                let deleted = (change.event == EventType::NodeDeleted)
-                    .then(|| change.acl.clone().unwrap_or_else(|| open.clone()));
-                recent.push(RecentChange { zxid: change.zxid, path: change.path.clone(), deleted });
+                let deleted = (change.event == EventType::NodeDeleted).then(|| change.acl.as_ref().unwrap_or(open));
+                recent.push(change.zxid, &change.path, deleted);
             }
         }
         applied
@@ -460,19 +467,16 @@ impl Tree {
     ) -> Result<Stat, ErrorCode> {
         let (parent_path, name) = split_path(&create.path).ok_or_else(|| no_such_child(&create.path))?;
         let head = &mut self.head;
-        if head.znode(&create.path).is_some() {
+        let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
+        let path: SharedStr = (&*create.path).into();
+        let was_nearly_full = parent.is_nearly_full();
+        let Some(is_first) = parent.children.list(&mut self.heap, &path, || self.subtrees.open(parent_path)) else {
             // The existing znode may come from a fuzzy snapshot, and its ACL may be missing from that snapshot's ACL
             // table. To repair this, give the znode the ACL that this transaction carries.
             self.replace_acl(&create.path, &create.acl);
             return Err(ErrorCode::NODE_EXISTS);
-        }
-        let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
-        let path: SharedStr = (&*create.path).into();
-        head.digest = head.digest.wrapping_sub(parent.digest());
-        let was_nearly_full = parent.is_nearly_full();
-        raise(parent, create.parent_cversion, zxid);
-        let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
-        head.digest = head.digest.wrapping_add(parent.digest());
+        };
+        raise(parent, create.parent_cversion, zxid, &mut head.digest);
         let (parent_path, parent_acl, subtree) = (parent.path.clone(), parent.acl_id(), parent.children.subtree());
         if !was_nearly_full && parent.is_nearly_full() {
             self.list_nearly_full(parent_path.clone());
@@ -522,9 +526,7 @@ impl Tree {
         // looked for the child only after it.
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         if zxid > parent.persisted().pzxid {
-            head.digest = head.digest.wrapping_sub(parent.digest());
-            parent.stat.pzxid = zxid;
-            head.digest = head.digest.wrapping_add(parent.digest());
+            parent.set_stat(StatPersisted { pzxid: zxid, ..parent.persisted() }, &mut head.digest);
         }
         let was_nearly_full = parent.is_nearly_full();
         let subtree = parent.children.unlist(&mut self.heap, name).ok_or(ErrorCode::NO_NODE)?;
@@ -533,28 +535,17 @@ impl Tree {
             head.nearly_full.remove(&mut self.heap, &*parent_path);
         }
 
-        let znode = head.znode(path).unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
-        let (path, acl, bytes) = (znode.path.clone(), znode.acl_id(), znode.data_len());
-        let acl_entry = unless_public(head.acl(acl));
-        if znode.num_children() > 0 {
-            self.remove_below(&path);
-        }
-        self.remove(&path, subtree);
+        let Removed { path, acl, bytes } = self.remove(path, subtree).unwrap_or_else(|| {
+            self.remove_below(path);
+            self.remove(path, subtree).expect("its children were just removed")
+        });
         if let (LIMITS_NAME, Some(subject)) = (name, quota_subject(&parent_path)) {
             self.head.quotas.remove(&mut self.heap, subject);
         }
         self.count_usage(&path, -1, -(bytes as i64));
 
         let (event, ended_session) = (EventType::NodeDeleted, SessionId::NONE);
-        changes.push(Change {
-            event,
-            path,
-            zxid,
-            acl: acl_entry,
-            tables: Tables::DataThenChild,
-            data_len: 0,
-            ended_session,
-        });
+        changes.push(Change { event, path, zxid, acl, tables: Tables::DataThenChild, data_len: 0, ended_session });
         changes.push(self.change(EventType::NodeChildrenChanged, parent_path, zxid, parent_acl, Tables::Child));
         Ok(())
     }
@@ -571,13 +562,13 @@ impl Tree {
         changes: &mut Vec<Change>,
     ) -> Result<Stat, ErrorCode> {
         let head = &mut self.head;
-        let znode = head.nodes.get_mut(&mut self.heap, path).ok_or(ErrorCode::NO_NODE)?;
-        let bytes_before = znode.data_len();
-        head.digest = head.digest.wrapping_sub(znode.digest());
-        znode.stat.mtime = time;
-        znode.stat.mzxid = zxid;
-        znode.stat.version = version;
-        znode.set_data(data);
+        let place = head.nodes.place(&self.heap, path);
+        let before = place.entry().ok_or(ErrorCode::NO_NODE)?;
+        let bytes_before = before.data_len();
+        head.digest = head.digest.wrapping_sub(before.digest());
+        let stat = StatPersisted { mtime: time, mzxid: zxid, version, ..before.persisted() };
+        let znode = place.into_mut(&mut self.heap, Znode::copy_without_data).expect("the place has an entry");
+        znode.set_data(data, stat);
         head.digest = head.digest.wrapping_add(znode.digest());
         head.data_size = head.data_size - bytes_before as u64 + znode.data_len() as u64;
         let (path, stat, acl) = (znode.path.clone(), znode.stat(), znode.acl_id());
@@ -599,9 +590,7 @@ impl Tree {
         }
         let head = &mut self.head;
         let znode = head.nodes.get_mut(&mut self.heap, path).expect("replace_acl found the znode");
-        head.digest = head.digest.wrapping_sub(znode.digest());
-        znode.stat.aversion = version;
-        head.digest = head.digest.wrapping_add(znode.digest());
+        znode.set_stat(StatPersisted { aversion: version, ..znode.persisted() }, &mut head.digest);
         Ok(znode.stat())
     }
 
@@ -623,7 +612,7 @@ impl Tree {
         let path = &znode.path;
         head.digest = head.digest.wrapping_add(znode.digest());
         head.data_size += size_of_znode(&znode);
-        let (kind, owner) = (znode.kind(), znode.stat.ephemeral_owner);
+        let (kind, owner) = (znode.kind(), znode.persisted().ephemeral_owner);
         if kind != OwnerKind::Persistent {
             let path = path.clone();
             self.ttl_counts.0 += u64::from(kind == OwnerKind::Ttl);
@@ -651,24 +640,30 @@ impl Tree {
         }
     }
 
-    /// Removes a znode that has no children. The caller must already have removed it from its parent's child map.
+    /// Removes a znode, or returns `None` if it has children. The caller must already have removed it from its parent's
+    /// child map.
     ///
     /// Also subtracts the znode from its parent's totals (the number and size of the parent's descendants). `subtree`
     /// is the id of these totals.
-    fn remove(&mut self, path: &SharedStr, subtree: SubtreeId) {
+    fn remove(&mut self, path: &str, subtree: SubtreeId) -> Option<Removed> {
         let head = &mut self.head;
-        let znode = head.nodes.get(head.seed, path).unwrap_or_else(|| panic!("cannot remove {path}: no such znode"));
-        assert!(znode.children.is_empty(), "cannot remove {path}: it has children");
+        let place = head.nodes.place(&self.heap, path);
+        let znode = place.entry().unwrap_or_else(|| panic!("{path} is listed as a child but does not exist"));
+        if !znode.children.is_empty() {
+            return None;
+        }
         head.digest = head.digest.wrapping_sub(znode.digest());
         head.data_size -= size_of_znode(znode);
         self.subtrees.remove(subtree, Usage::of_znode(path, znode.data_len()));
         let acl = znode.acl_id();
+        let removed =
+            Removed { path: znode.path.clone(), acl: unless_public(head.acls.get(acl)), bytes: znode.data_len() };
         match znode.kind() {
             OwnerKind::Persistent => {}
             OwnerKind::Container => drop(head.containers.remove(&mut self.heap, path)),
             OwnerKind::Ttl => self.ttl_counts.1 += u64::from(head.ttls.remove(&mut self.heap, path)),
             OwnerKind::Ephemeral => {
-                let session = SessionId(znode.stat.ephemeral_owner);
+                let session = SessionId(znode.persisted().ephemeral_owner);
                 // If the session is closing, `take_ephemerals` may already have removed its entry from `owners`.
                 if let Some(owner) = head.owners.get_mut(&mut self.heap, &session) {
                     owner.paths.remove(&mut self.heap, path);
@@ -682,15 +677,17 @@ impl Tree {
         if !head.nearly_full.is_empty() {
             head.nearly_full.remove(&mut self.heap, path);
         }
-        head.nodes.remove(&mut self.heap, path);
+        place.remove(&mut self.heap);
         self.acls.release(&mut head.acls, acl);
+        Some(removed)
     }
 
     /// Removes all descendants of a znode that is being deleted. This is needed only while a log is replayed over a
     /// fuzzy snapshot. Suppose that a client deleted `/a`, and later created `/a` again with children. The snapshot may
     /// already hold the new `/a`, so the replayed deletion finds children. Removing them is safe, because later
     /// transactions in the log create them again.
-    fn remove_below(&mut self, path: &SharedStr) {
+    #[cold]
+    fn remove_below(&mut self, path: &str) {
         let mut below = Vec::new();
         self.head.descend(path, |znode| below.push(znode.path.clone()));
         // Parents were collected first, so reverse order removes children first.
@@ -698,7 +695,7 @@ impl Tree {
             let (parent, name) = split_path(path).expect("a path below another has a parent");
             let parent = self.head.nodes.get_mut(&mut self.heap, parent).expect("children are removed before parents");
             let subtree = parent.children.unlist(&mut self.heap, name).expect("the child is in its parent's list");
-            self.remove(path, subtree);
+            self.remove(path, subtree).expect("children are removed before parents");
         }
     }
 
@@ -707,7 +704,8 @@ impl Tree {
     fn list_child(&mut self, path: SharedStr) {
         let Some((parent_path, _)) = split_path(&path) else { return };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
-        let is_first = parent.children.list(&mut self.heap, path.clone(), || self.subtrees.open(parent_path));
+        let listed = parent.children.list(&mut self.heap, &path, || self.subtrees.open(parent_path));
+        let is_first = listed.expect("the child was missing");
         let subtree = parent.children.subtree();
         self.count_child(parent_path, subtree, is_first, Usage::of_znode(&path, 0));
         self.subtrees.publish(&mut self.head.large, &mut self.heap);
@@ -749,9 +747,7 @@ impl Tree {
         let head = &mut self.head;
         let Some((parent, _)) = split_path(child) else { return };
         let Some(parent) = head.nodes.get_mut(&mut self.heap, parent) else { return };
-        head.digest = head.digest.wrapping_sub(parent.digest());
-        raise(parent, cversion, zxid);
-        head.digest = head.digest.wrapping_add(parent.digest());
+        raise(parent, cversion, zxid, &mut head.digest);
         if parent.is_nearly_full() {
             let path = parent.path.clone();
             self.list_nearly_full(path);
@@ -814,7 +810,7 @@ impl Tree {
         let head = &mut self.head;
         let Some(znode) = head.nodes.get_mut(&mut self.heap, stats_path) else { return };
         let before = znode.data_len();
-        znode.set_data(Some(usage.as_bytes()));
+        znode.set_data(Some(usage.as_bytes()), znode.persisted());
         head.data_size = head.data_size - before as u64 + usage.len() as u64;
         self.subtrees.resize(&self.head, stats_path, before, usage.len());
     }
@@ -863,11 +859,11 @@ fn unless_public(acl: &Arc<AclEntry>) -> Option<Arc<AclEntry>> {
 
 /// Updates a parent's cversion and pzxid after a child was created. Does nothing unless the new cversion is higher than
 /// the parent's.
-fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid) {
-    let cversion = if cversion == -1 { parent.stat.cversion.wrapping_add(1) } else { cversion };
-    if cversion > parent.stat.cversion {
-        parent.stat.cversion = cversion;
-        parent.stat.pzxid = zxid;
+fn raise(parent: &mut Znode, cversion: i32, zxid: Zxid, digest: &mut Sum) {
+    let stat = parent.persisted();
+    let cversion = if cversion == -1 { stat.cversion.wrapping_add(1) } else { cversion };
+    if cversion > stat.cversion {
+        parent.set_stat(StatPersisted { cversion, pzxid: zxid, ..stat }, digest);
     }
 }
 

@@ -6,14 +6,13 @@
 
 use std::ops::Deref;
 
-use memchr::memrchr;
-
 use super::acl_table::{ACL_IDS_MAX, AclId};
 use super::digest;
 use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
 use super::map::{AHEAD_MAX, CopyOnWrite, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
+use crate::wire::path::last_slash;
 use crate::wire::stat::Stat;
 
 /// What a name or path costs in a list, besides its text.
@@ -31,11 +30,10 @@ pub struct Znode {
     pub(super) path: SharedStr,
     pub(super) data: Option<SharedBytes>,
     pub(super) children: Children,
-    pub(super) stat: PackedStat,
+    stat: PackedStat,
     marks: Marks,
-    /// The CRC of path and data. [`Znode::digest`] extends it with the stat. Unused if the znode is not part of the
-    /// digest.
-    prefix_crc: u32,
+    /// The CRC of path, data and stat. Unused if the znode is not part of the digest.
+    crc: u32,
 }
 
 const _: () = assert!(size_of::<Znode>() <= 96);
@@ -96,8 +94,8 @@ impl Znode {
         let is_digested = options.digest_enabled && !digest::is_excluded(&path);
         let kind = OwnerKind::of(stat.ephemeral_owner, options.owners);
         let marks = Marks::new(acl, kind, is_digested, path.is_ascii());
-        let mut znode = Self { path, data, children: Children::default(), stat: stat.into(), marks, prefix_crc: 0 };
-        znode.data_changed();
+        let mut znode = Self { path, data, children: Children::default(), stat: stat.into(), marks, crc: 0 };
+        znode.hash_all();
         znode
     }
 
@@ -136,6 +134,7 @@ impl Znode {
     }
 
     /// The stat in its stored form.
+    #[inline]
     pub fn persisted(&self) -> StatPersisted {
         self.stat.into()
     }
@@ -180,8 +179,8 @@ impl Znode {
     }
 
     /// Prefetches the entries for these names in the child map, so that adding or removing them afterwards is faster.
-    pub(super) fn prefetch_children(&self, seed: u64, names: &[&str; AHEAD_MAX]) {
-        self.children.prefetch(&names.map(|name| ChildName::hash(name, seed)));
+    pub(super) fn prefetch_children(&self, seed: u64, names: &[&[u8]; AHEAD_MAX]) {
+        self.children.prefetch(&names.map(|name| hash_bytes(seed, name)));
     }
 
     /// The number of this znode's children.
@@ -208,27 +207,44 @@ impl Znode {
     }
 
     /// This znode's contribution to the tree's digest.
+    #[inline]
     pub(super) fn digest(&self) -> digest::Sum {
         if !self.marks.is_digested() {
             return digest::Sum::default();
         }
-        // The digest is not cached, because it is cheap: a CRC of 60 bytes, needed only twice per change.
-        let stat = self.persisted();
-        let utf8 = digest::node_digest(self.prefix_crc, &stat);
-        let to_ascii = || digest::to_ascii(utf8, &self.path, self.data().unwrap_or_default(), &stat);
-        let ascii = if self.marks.has_ascii_path() { utf8 } else { to_ascii() };
-        digest::Sum { utf8: utf8.into(), ascii: ascii.into() }
+        let to_ascii = || digest::to_ascii(self.crc, &self.path, self.data().unwrap_or_default(), &self.persisted());
+        let ascii = if self.marks.has_ascii_path() { self.crc } else { to_ascii() };
+        digest::Sum { utf8: self.crc.into(), ascii: ascii.into() }
     }
 
-    fn data_changed(&mut self) {
+    #[inline]
+    fn hash_all(&mut self) {
         if self.marks.is_digested() {
-            self.prefix_crc = digest::prefix_crc(&self.path, self.data.as_deref());
+            self.crc = digest::node_digest(&self.path, self.data.as_deref(), &self.persisted());
         }
     }
 
-    /// Replaces the data. New data of the same length overwrites the old bytes in place, unless another tree version
-    /// still uses them.
-    pub(super) fn set_data(&mut self, data: Option<&[u8]>) {
+    /// Replaces the stat, and keeps `sum` of all digests up to date.
+    #[inline]
+    pub(super) fn set_stat(&mut self, stat: StatPersisted, sum: &mut digest::Sum) {
+        *sum = sum.wrapping_sub(self.digest());
+        if self.marks.is_digested() {
+            self.crc = digest::with_stat(self.crc, &self.persisted(), &stat);
+        }
+        self.stat = stat.into();
+        *sum = sum.wrapping_add(self.digest());
+    }
+
+    /// Like [`CopyOnWrite::copy_on_write`], for a caller that then calls [`Self::set_data`].
+    #[inline]
+    pub(super) fn copy_without_data(&self) -> Self {
+        Self { path: self.path.clone(), data: None, children: self.children.share(), ..*self }
+    }
+
+    /// Replaces the data and the stat. New data of the same length overwrites the old bytes in place, unless another tree
+    /// version still uses them.
+    #[inline]
+    pub(super) fn set_data(&mut self, data: Option<&[u8]>, stat: StatPersisted) {
         let in_place = match (self.data.as_mut().and_then(SharedBytes::get_mut), data) {
             (Some(present), Some(data)) if present.len() == data.len() => {
                 present.copy_from_slice(data);
@@ -239,7 +255,8 @@ impl Znode {
         if !in_place {
             self.data = data.map(SharedBytes::from);
         }
-        self.data_changed();
+        self.stat = stat.into();
+        self.hash_all();
     }
 }
 
@@ -251,8 +268,9 @@ pub(super) struct NodeOptions {
 }
 
 /// Splits a path into parent and name. `None` for the root and for strings that cannot be a child's path.
+#[inline]
 pub(crate) fn split_path(path: &str) -> Option<(&str, &str)> {
-    let slash = memrchr(b'/', path.as_bytes())?;
+    let slash = last_slash(path)?;
     let (parent, name) = (&path[..slash], &path[slash + 1..]);
     match (parent, name) {
         // Reject an empty name. Also reject a path such as "//a", which would otherwise become a child of the root.
@@ -269,7 +287,7 @@ pub(super) const fn listed_bytes(name: &str) -> u32 {
 
 /// The name at the end of a path.
 pub(super) fn name_in(path: &str) -> &str {
-    let slash = memrchr(b'/', path.as_bytes()).expect("a path has a slash");
+    let slash = last_slash(path).expect("a path has a slash");
     &path[slash + 1..]
 }
 
@@ -315,18 +333,24 @@ impl Children {
         self.present().map_or(SubtreeId::NONE, |(_, subtree, _)| *subtree)
     }
 
-    /// Adds a child, and returns true if it is the parent's first child. A parent with children needs counters for the
-    /// number and size of its descendants. So for the first child, this function calls `open` to allocate those
-    /// counters.
-    pub(super) fn list(&mut self, heap: &mut Heap, path: SharedStr, open: impl FnOnce() -> SubtreeId) -> bool {
+    /// Adds a child, and returns whether it is the parent's first child. Returns `None` if the child is already there.
+    ///
+    /// A parent with children needs counters for the number and size of its descendants. So for the first child, this
+    /// function calls `open` to allocate those counters.
+    pub(super) fn list(&mut self, heap: &mut Heap, path: &SharedStr, open: impl FnOnce() -> SubtreeId) -> Option<bool> {
         let (names, subtree, list_bytes) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
+        let name = name_in(path);
+        let place = names.place(heap, name);
+        if place.entry().is_some() {
+            return None;
+        }
+        place.insert(heap, ChildName(path.clone()));
         if is_first {
             *subtree = open();
         }
-        *list_bytes = list_bytes.wrapping_add(listed_bytes(name_in(&path)));
-        names.insert(heap, ChildName(path));
-        is_first
+        *list_bytes = list_bytes.wrapping_add(listed_bytes(name));
+        Some(is_first)
     }
 
     /// Removes a child's name from the parent. Returns `None` if there is no such child. Otherwise, returns the id of
@@ -367,7 +391,7 @@ impl Deref for Children {
 
 impl CopyOnWrite for Znode {
     fn copy_on_write(&self) -> Self {
-        Self { path: self.path.clone(), data: self.data.clone(), children: self.children.share(), ..*self }
+        Self { data: self.data.clone(), ..self.copy_without_data() }
     }
 }
 
@@ -529,17 +553,17 @@ mod tests {
             &options,
         );
         let (place, digest) = (znode.data.as_ref().map(|data| data.as_ptr()), znode.digest());
-        znode.set_data(Some(b"two"));
+        znode.set_data(Some(b"two"), StatPersisted::default());
         assert_eq!(znode.data.as_ref().map(|data| data.as_ptr()), place);
         assert_ne!(znode.digest(), digest);
         let older = znode.copy_on_write();
-        znode.set_data(Some(b"six"));
+        znode.set_data(Some(b"six"), StatPersisted::default());
         assert_eq!((older.data(), znode.data()), (Some(&b"two"[..]), Some(&b"six"[..])));
-        znode.set_data(None);
+        znode.set_data(None, StatPersisted::default());
         assert_eq!(znode.data(), None);
-        znode.set_data(Some(b""));
+        znode.set_data(Some(b""), StatPersisted::default());
         assert_eq!(znode.data(), Some(&b""[..]));
-        znode.set_data(Some(b"one"));
+        znode.set_data(Some(b"one"), StatPersisted::default());
         assert_eq!(znode.digest(), digest);
     }
 

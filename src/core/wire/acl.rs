@@ -162,6 +162,9 @@ impl<'a> AclList<'a> {
     #[doc(hidden)]
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         let start = reader.rest();
+        if start.starts_with(AclList::OPEN.as_bytes()) {
+            return reader.bytes(AclList::OPEN.as_bytes().len()).map(|bytes| Self(Cow::Borrowed(bytes)));
+        }
         let mut is_text = true;
         for _ in 0..reader.count()?.unwrap_or(0) {
             let entry = Acl::decode(reader)?;

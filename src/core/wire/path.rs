@@ -35,6 +35,23 @@ fn is_plain(bytes: &[u8]) -> bool {
         && (0..bytes.len()).step_by(16).map_while(|at| bytes[at..].first_chunk()).all(is_block_plain)
 }
 
+/// The position of the last slash. Most names are so short that a call of `memrchr` would cost more than the search.
+#[inline]
+pub(crate) fn last_slash(path: &str) -> Option<usize> {
+    const SLASHES: u128 = u128::MAX / 0xff * b'/' as u128;
+    const LOW_BITS: u128 = u128::MAX / 0xff * 0x7f;
+    let bytes = path.as_bytes();
+    let Some((front, last)) = bytes.split_last_chunk() else { return bytes.iter().rposition(|byte| *byte == b'/') };
+    // Each slash becomes a zero byte, and then the only kind of byte whose highest bit is set.
+    let zeroed = u128::from_be_bytes(*last) ^ SLASHES;
+    let marked = !(((zeroed & LOW_BITS) + LOW_BITS) | zeroed | LOW_BITS);
+    if marked == 0 {
+        memchr::memrchr(b'/', front)
+    } else {
+        Some(bytes.len() - 1 - marked.trailing_zeros() as usize / 8)
+    }
+}
+
 /// Whether the bytes after a slash start with a valid name. The empty name, `.` and `..` are invalid.
 const fn begins_name(rest: &[u8]) -> bool {
     !matches!(rest, [] | [b'/', ..] | [b'.'] | [b'.', b'/', ..] | [b'.', b'.'] | [b'.', b'.', b'/', ..])
@@ -95,6 +112,16 @@ pub fn abridged(path: &str) -> std::borrow::Cow<'_, str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_last_slash_is_found_at_every_place_and_beside_similar_bytes() {
+        for (before, after) in (0..40).flat_map(|before| (0..40).map(move |after| (before, after))) {
+            for (filler, middle) in [("a", "/"), (".", "/"), ("0", "//"), ("¯", "/"), ("\0", "/"), ("a", "")] {
+                let path = format!("{}{middle}{}", filler.repeat(before), filler.repeat(after));
+                assert_eq!(last_slash(&path), path.rfind('/'), "{path:?}");
+            }
+        }
+    }
 
     #[test]
     fn a_flaw_is_found_at_every_place_of_a_long_path() {

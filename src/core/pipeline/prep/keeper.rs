@@ -144,7 +144,7 @@ impl Prep<'_> {
         index: usize,
         descendants: &mut Descendants,
     ) -> Effect<'a> {
-        self.recursive_deletes_left -= 1;
+        self.pending.as_mut().expect("a recursive delete is prepared as a multi").recursive_deletes_left -= 1;
         let root = PathVersionRequest { path: request.path.clone(), version: ANY };
         if let Some(znode) = self.lookup(&root.path) {
             self.check_acl(znode.acl, Perms::DELETE)?;
@@ -188,7 +188,7 @@ impl Prep<'_> {
         }
         let prefix = format!("{}/", root.path);
         let from_prefix = (Bound::Included(prefix.as_str()), Bound::Unbounded);
-        let changed = self.sorted.range::<str, _>(from_prefix);
+        let changed = self.pending.iter().flat_map(|pending| pending.sorted.range::<str, _>(from_prefix));
         for path in changed.take_while(|path| path.starts_with(&prefix)) {
             visit(path, true)?;
         }

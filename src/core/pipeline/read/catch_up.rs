@@ -199,8 +199,8 @@ impl CatchUp {
         for (searched, change) in (skipped + 1..).zip(changes) {
             work = work.saturating_sub(MATCH_WORK + change.path.len() / MATCH_WORK);
             if self.scope.covers(&change.path) {
-                self.examine(answer, &change.path, change.deleted.as_ref());
-                if let Some(acl) = change.deleted.as_ref().filter(|acl| !acl.anyone.intersects(Perms::READ)) {
+                self.examine(answer, &change.path, change.deleted);
+                if let Some(acl) = change.deleted.filter(|acl| !acl.anyone.intersects(Perms::READ)) {
                     let is_new = self.deleted.insert((*change.path).into(), acl.clone()).is_none();
                     self.bytes += if is_new { EVENT_WORK + change.path.len() } else { 0 };
                 }

@@ -11,7 +11,7 @@ use super::history::read_history;
 use crate::ids::Zxid;
 use crate::storage::disk::Disk;
 use crate::storage::log::LogIndex;
-use crate::tree::{AclEntry, RecentChange, RecentChanges, Tree, View, split_path};
+use crate::tree::{AclEntry, RecentChanges, Tree, View, split_path};
 use crate::wire::acl::{AclList, Perms};
 use crate::wire::op::OpCode;
 use crate::wire::txn::{Txn, TxnRecord};
@@ -71,7 +71,7 @@ impl<'a> Rebuild<'a> {
     }
 
     fn push(&mut self, zxid: Zxid, path: &str, deleted: Option<Arc<AclEntry>>) {
-        self.recent.push(RecentChange { zxid, path: path.into(), deleted });
+        self.recent.push(zxid, path, deleted.as_ref());
     }
 
     fn set_acl(&mut self, path: Cow<'a, str>, list: AclList<'_>) {

@@ -146,10 +146,15 @@ impl Version {
     ///
     /// `budget` limits the search through `bag`. When the search finds a node that is still needed, it moves the node
     /// to `parts` and decrements `budget`. It stops searching `bag` when `budget` reaches zero.
+    #[inline(always)]
     fn take(&mut self, budget: &mut usize) -> Option<Node> {
-        let Some(pin) = &self.pin else {
-            return pop_prefetching(&mut self.bag).or_else(|| self.take_before(PARTS));
-        };
+        let unpinned = if self.pin.is_none() { pop_prefetching(&mut self.bag) } else { None };
+        unpinned.or_else(|| self.take_from_parts(budget))
+    }
+
+    #[inline(never)]
+    fn take_from_parts(&mut self, budget: &mut usize) -> Option<Node> {
+        let Some(pin) = &self.pin else { return self.take_before(PARTS) };
         // This Acquire pairs with the Release in `Pin::give_up`, so that a node is freed only after the reader has
         // finished with it.
         let given_up = Part(pin.0.given_up.load(Ordering::Acquire));
@@ -397,6 +402,7 @@ impl Heap {
         self.current
     }
 
+    #[inline(always)]
     pub(super) fn count_new(&mut self, node: Node) {
         self.stats.nodes += 1;
         self.stats.bytes += node.size();
@@ -408,6 +414,7 @@ impl Heap {
     /// # Safety
     /// The node must be alive. It must not have been retired before, so it must not be in any version's `bag`. It must
     /// no longer be reachable from any root of the current version.
+    #[inline(always)]
     pub(super) unsafe fn retire(&mut self, node: Node) {
         let created = node.version();
         debug_assert!(created <= self.current, "node is newer than the current version");
@@ -426,15 +433,20 @@ impl Heap {
 
     /// # Safety
     /// The node is not in use and is never used again.
+    #[inline(always)]
     unsafe fn free_retired(&mut self, node: Node) {
+        let size = node.size();
         self.stats.retired_nodes -= 1;
-        self.stats.retired_bytes -= node.size();
+        self.stats.retired_bytes -= size;
+        self.stats.nodes -= 1;
+        self.stats.bytes -= size;
         // SAFETY: by this function's contract.
-        unsafe { self.free(node) };
+        unsafe { node.free() };
     }
 
     /// # Safety
     /// The node is not in use and is never used again.
+    #[inline(never)]
     unsafe fn free(&mut self, node: Node) {
         self.stats.nodes -= 1;
         self.stats.bytes -= node.size();

@@ -43,6 +43,7 @@ mod heap;
 mod iter;
 mod node;
 mod part;
+mod place;
 mod portion;
 mod shared;
 mod spare;
@@ -66,6 +67,7 @@ use node::{
     BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag,
 };
 use part::Part;
+use place::Place;
 pub(crate) use portion::NodeId;
 pub use shared::{SharedBytes, SharedStr};
 
@@ -227,71 +229,21 @@ impl<E: Entry> Map<E> {
         Self { root: self.root, len: self.len, entries: PhantomData }
     }
 
-    /// Inserts an entry. Returns true if it replaced an entry with the same key.
-    ///
-    /// # Panics
-    /// If the key already has an entry whose nested maps are not empty. Use [`Map::get_mut`] to change such an entry.
-    pub(crate) fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
-        let hash = E::hash(entry.key(), heap.seed());
-        let mut trail = Trail::new();
-        match self.find(heap.current(), &mut trail, hash, entry.key()) {
-            KeyPosition::Own(leaf, _) => {
-                // SAFETY: the leaf is writer-owned: it was created in the current version, so no reader can see it.
-                // This map is borrowed exclusively.
-                let old = unsafe { &mut (*leaf.as_ptr()).entry };
-                refuse_nested(old);
-                *old = entry;
-                return true;
-            }
-            KeyPosition::Shared(leaf, place) => {
-                // SAFETY: the leaf is in this map, so it is alive.
-                refuse_nested(unsafe { &leaf.as_ref().entry });
-                // SAFETY: the leaf is in this map, and the new leaf replaces the only reference to it.
-                unsafe { self.replace(heap, trail, leaf, place, entry, hash) };
-                return true;
-            }
-            KeyPosition::Empty => {
-                let new = heap.new_leaf(entry, hash);
-                self.put(heap, trail, new);
-            }
-            KeyPosition::OtherLeaf(other) => {
-                let new = heap.new_leaf(entry, hash);
-                let bucket = heap.new_bucket(&[other, new], 2);
-                // SAFETY: the bucket was just allocated.
-                self.put(heap, trail, unsafe { Slot::bucket(bucket) });
-            }
-            KeyPosition::OtherBucket(bucket) => {
-                let new = heap.new_leaf(entry, hash);
-                // SAFETY: `find` returned this bucket and recorded the path to it in `trail`, as `push_to_bucket`
-                // requires.
-                unsafe { self.push_to_bucket(heap, trail, bucket, new, hash) };
-            }
-        }
-        self.len += 1;
-        false
+    /// Finds where the entry for `key` is or would be, so that the caller can read it and then edit it without a second
+    /// search.
+    #[inline(always)]
+    pub(crate) fn place(&mut self, heap: &Heap, key: &E::Key) -> Place<'_, E> {
+        Place::new(self, heap, key)
     }
 
-    /// Removes an entry and the contents of its nested maps. Returns true if the key was present.
+    /// See [`Place::insert`].
+    pub(crate) fn insert(&mut self, heap: &mut Heap, entry: E) -> bool {
+        self.place(heap, entry.key()).insert(heap, entry)
+    }
+
+    /// See [`Place::remove`].
     pub(crate) fn remove(&mut self, heap: &mut Heap, key: &E::Key) -> bool {
-        let hash = E::hash(key, heap.seed());
-        let mut trail = Trail::new();
-        let (KeyPosition::Own(leaf, place) | KeyPosition::Shared(leaf, place)) =
-            self.find(heap.current(), &mut trail, hash, key)
-        else {
-            return false;
-        };
-        // SAFETY: the leaf is in this map, so it is alive and not yet retired. The next step removes the only reference
-        // to it.
-        unsafe { retire_leaf(heap, leaf, 0, part_of::<E>(hash)) };
-        let less = match place {
-            None => Slot::EMPTY,
-            // SAFETY: the bucket is in this map. `put_less` below overwrites the only reference to the bucket with the
-            // slot that `without` returns.
-            Some((bucket, index)) => unsafe { heap.without(bucket, index, trail.part::<E>()) },
-        };
-        self.put_less(heap, trail, less);
-        self.len -= 1;
-        true
+        self.place(heap, key).remove(heap)
     }
 
     /// Returns a mutable reference to the entry for `key`. If older versions share that entry, the current version
@@ -299,23 +251,7 @@ impl<E: Entry> Map<E> {
     ///
     /// The caller must not change the entry's key.
     pub(crate) fn get_mut(&mut self, heap: &mut Heap, key: &E::Key) -> Option<&mut E> {
-        let hash = E::hash(key, heap.seed());
-        let mut trail = Trail::new();
-        let leaf = match self.find(heap.current(), &mut trail, hash, key) {
-            KeyPosition::Own(leaf, _) => leaf,
-            KeyPosition::Shared(leaf, place) => {
-                // SAFETY: the leaf is in this map, so it is alive.
-                let clone = unsafe { leaf.as_ref() }.entry.copy_on_write();
-                // SAFETY: the old leaf is in this map. The call replaces the only reference to it with a new leaf,
-                // which holds the clone. The old entry's nested maps are not retired, because the clone still uses
-                // them.
-                unsafe { self.replace(heap, trail, leaf, place, clone, hash) }
-            }
-            KeyPosition::Empty | KeyPosition::OtherLeaf(_) | KeyPosition::OtherBucket(_) => return None,
-        };
-        // SAFETY: the leaf is writer-owned: it was created in the current version, so no reader can see it. The
-        // returned reference keeps this map borrowed exclusively.
-        Some(unsafe { &mut (*leaf.as_ptr()).entry })
+        self.place(heap, key).into_mut(heap, E::copy_on_write)
     }
 
     /// Removes all entries and the contents of their nested maps. Older versions are not affected.
@@ -337,13 +273,14 @@ impl<E: Entry> Map<E> {
     }
 
     /// Descends to the position of `key` and records the visited branches in `trail`.
-    fn find(&self, current: u64, trail: &mut Trail, hash: u64, key: &E::Key) -> KeyPosition<E> {
+    fn find(&self, current: u64, trail: &mut Trail, key: &E::Key) -> KeyPosition<E> {
+        let hash = trail.hash;
         let mut slot = self.root;
         let (leaf, place) = loop {
             match slot.child() {
                 Child::Branch(branch) => {
                     let index = digit(hash, trail.depth);
-                    trail.push(branch, index);
+                    trail.push(branch);
                     // SAFETY: the branch is reachable from this map's root, so it is alive.
                     slot = unsafe { branch.as_ref() }.slots[index];
                 }
@@ -377,15 +314,16 @@ impl<E: Entry> Map<E> {
     /// # Safety
     /// `leaf` must be in this map, at the position that `trail` and `place` describe. The writer must not own `leaf`:
     /// it must be a leaf that older versions may share.
+    #[inline(always)]
     unsafe fn replace(
         &mut self,
         heap: &mut Heap,
-        trail: Trail,
+        trail: &mut Trail,
         leaf: NonNull<Leaf<E>>,
         place: InBucket,
         entry: E,
-        hash: u64,
     ) -> NonNull<Leaf<E>> {
+        let hash = trail.hash;
         let new = heap.new_leaf(entry, hash);
         // SAFETY: the nodes are in this map, so they are alive. A node is retired only when its sole reference is
         // replaced. A bucket is modified only if it is writer-owned.
@@ -408,7 +346,7 @@ impl<E: Entry> Map<E> {
     /// Stores `new` in the slot that `trail` leads to. A branch of an older version must not change, so it is copied,
     /// and its parent must then point to the copy. This repeats towards the root until a branch of the current version
     /// is reached, which is modified in place.
-    fn put(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
+    fn put(&mut self, heap: &mut Heap, trail: &mut Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: the branch is reachable from this map's root, so it is alive. It is modified in place only if it
             // belongs to the current version, which no reader can see. An older branch is copied and retired instead. A
@@ -418,10 +356,11 @@ impl<E: Entry> Map<E> {
                     (*branch.as_ptr()).slots[index] = new;
                     return;
                 }
-                let mut slots = branch.as_ref().slots;
-                slots[index] = new;
+                let copy = Branch::allocate(heap.current(), &branch.as_ref().slots);
+                (*copy.as_ptr()).slots[index] = new;
+                heap.count_new(Node::branch(copy));
                 heap.retire(Node::branch(branch).in_part(trail.part::<E>()));
-                new = heap.new_branch(&slots);
+                new = Slot::branch(copy);
             }
         }
         self.root = new;
@@ -429,7 +368,7 @@ impl<E: Entry> Map<E> {
 
     /// Like [`Map::put`], but for a removal. `trail` is the path from the root. If a branch on that path has only a few
     /// leaves left, a single bucket with those leaves replaces the branch.
-    fn put_less(&mut self, heap: &mut Heap, mut trail: Trail, mut new: Slot) {
+    fn put_less(&mut self, heap: &mut Heap, trail: &mut Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
             // SAFETY: as in `put`. If a branch is replaced with a bucket, the branch is retired and its leaves move to
             // that bucket.
@@ -457,7 +396,7 @@ impl<E: Entry> Map<E> {
     ///
     /// # Safety
     /// `trail` must lead to `bucket`.
-    unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: Trail, bucket: Bucket, new: Slot, hash: u64) {
+    unsafe fn push_to_bucket(&mut self, heap: &mut Heap, trail: &mut Trail, bucket: Bucket, new: Slot) {
         // SAFETY: the bucket is in this map, so it is alive. It is modified in place only if it belongs to the current
         // version, which has no readers yet. In all other cases, its leaves move to a new node and the bucket is
         // retired. Retiring the bucket is safe, because `self.put` overwrites the only slot that points to it in the
@@ -471,7 +410,7 @@ impl<E: Entry> Map<E> {
                 for &slot in bucket.slots() {
                     leaves.push((rank(E::hash(slot.as_leaf::<E>().as_ref().entry.key(), heap.seed())), slot));
                 }
-                leaves.push((rank(hash), new));
+                leaves.push((rank(trail.hash), new));
                 leaves.sort_unstable_by_key(|&(rank, _)| rank);
                 heap.retire(Node::bucket(bucket).in_part(trail.part::<E>()));
                 heap.build(&leaves, trail.depth)
@@ -491,6 +430,7 @@ impl<E: Entry> Map<E> {
 
 /// Node constructors. New nodes belong to the current version.
 impl Heap {
+    #[inline(always)]
     fn new_leaf<E: Entry>(&mut self, entry: E, hash: u64) -> Slot {
         let version = self.current();
         let leaf = Leaf::allocate(version, entry);
@@ -498,6 +438,7 @@ impl Heap {
         Slot::leaf(leaf, tag(hash))
     }
 
+    #[inline(always)]
     fn new_branch(&mut self, slots: &[Slot; FANOUT]) -> Slot {
         let version = self.current();
         let branch = Branch::allocate(version, slots);
@@ -506,13 +447,8 @@ impl Heap {
     }
 
     fn new_bucket(&mut self, slots: &[Slot], cap: usize) -> Bucket {
-        debug_assert!(slots.len() <= cap);
         let version = self.current();
-        let bucket = Bucket::allocate(version, cap);
-        for &slot in slots {
-            // SAFETY: the bucket was just allocated with enough capacity.
-            unsafe { bucket.push(slot) };
-        }
+        let bucket = Bucket::allocate(version, slots, cap);
         self.count_new(Node::bucket(bucket));
         bucket
     }
@@ -720,36 +656,37 @@ unsafe fn find<E: Entry>(bucket: Bucket, tag: u16, key: &E::Key) -> Option<(usiz
     None
 }
 
-/// The branches on the path from the root to a slot, each with the index of the child that was followed.
+/// The branches on the path from the root to the slot for a hash.
 struct Trail {
-    steps: [(NonNull<Branch>, usize); DEPTH_MAX],
+    hash: u64,
+    branches: [NonNull<Branch>; DEPTH_MAX],
     depth: usize,
 }
 
 impl Trail {
-    fn new() -> Self {
-        Self { steps: [(NonNull::dangling(), 0); DEPTH_MAX], depth: 0 }
+    const fn new(hash: u64) -> Self {
+        Self { hash, branches: [NonNull::dangling(); DEPTH_MAX], depth: 0 }
     }
 
-    fn push(&mut self, branch: NonNull<Branch>, index: usize) {
-        self.steps[self.depth] = (branch, index);
+    fn push(&mut self, branch: NonNull<Branch>) {
+        self.branches[self.depth] = branch;
         self.depth += 1;
     }
 
+    /// The last branch, and the index of the child that was followed.
     fn pop(&mut self) -> Option<(NonNull<Branch>, usize)> {
         self.depth = self.depth.checked_sub(1)?;
-        Some(self.steps[self.depth])
+        Some((self.branches[self.depth], digit(self.hash, self.depth)))
     }
 
     /// The part of the map (see the `part` module) that contains the branch or bucket at the end of the trail.
     #[inline(always)]
     fn part<E: Entry>(&self) -> Part {
-        let digit = |depth: usize| self.steps[depth].1;
         match self.depth {
             0 => Part::LAST,
             _ if !E::HAS_PARTS => Part::LAST,
-            1 => Part::below(digit(0)),
-            _ => Part::at(digit(0), digit(1)),
+            1 => Part::below(digit(self.hash, 0)),
+            _ => Part::at(digit(self.hash, 0), digit(self.hash, 1)),
         }
     }
 }

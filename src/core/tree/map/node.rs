@@ -193,6 +193,7 @@ pub(super) struct Branch {
 }
 
 impl Branch {
+    #[inline(always)]
     pub(super) fn allocate(version: u64, slots: &[Slot; FANOUT]) -> NonNull<Self> {
         let node = allocate(Layout::new::<Self>()).cast::<Self>();
         // SAFETY: `node` points to newly allocated memory with the layout of a `Branch`.
@@ -214,19 +215,26 @@ struct BucketHead {
 pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
-    /// Allocates a bucket for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
+    /// Allocates a bucket that holds `slots`, and has space for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
     /// reuse. Each size fills a size class of the usual allocators exactly.
-    pub(super) fn allocate(version: u64, cap: usize) -> Self {
-        const CAPS: [usize; 8] = [2, 6, 10, 14, 18, 22, 26, BUCKET_SPLIT];
-        // A bucket exceeds the largest of these sizes only if the hashes of its keys collide.
-        let cap = CAPS.into_iter().find(|&fits| cap <= fits).unwrap_or_else(|| cap.next_multiple_of(BUCKET_SPLIT));
+    #[inline]
+    pub(super) fn allocate(version: u64, slots: &[Slot], cap: usize) -> Self {
+        assert!(slots.len() <= cap, "a bucket has space for its leaves");
+        // The sizes are 2, 6, 10 and so on. A bucket exceeds `BUCKET_SPLIT` only if the hashes of its keys collide.
+        let cap =
+            if cap <= BUCKET_SPLIT { (cap + 2).next_multiple_of(4) - 2 } else { cap.next_multiple_of(BUCKET_SPLIT) };
         let cap = u32::try_from(cap).expect("a bucket has fewer than 2^32 colliding keys");
         let node = allocate(Self::layout(cap)).cast::<BucketHead>();
-        // SAFETY: `node` points to newly allocated memory whose layout begins with a `BucketHead`.
-        unsafe { node.write(BucketHead { version, len: 0, cap }) };
+        // SAFETY: `node` points to newly allocated memory for a `BucketHead` and `cap` slots, which is at least as many
+        // as `slots` has.
+        unsafe {
+            node.write(BucketHead { version, len: slots.len() as u32, cap });
+            Self(node).first().copy_from_nonoverlapping(slots.as_ptr(), slots.len());
+        }
         Self(node)
     }
 
+    #[inline(always)]
     fn layout(cap: u32) -> Layout {
         let (layout, offset) = Layout::array::<Slot>(cap as usize)
             .and_then(|slots| Layout::new::<BucketHead>().extend(slots))
@@ -330,6 +338,7 @@ pub(super) struct Leaf<E> {
 }
 
 impl<E> Leaf<E> {
+    #[inline(always)]
     pub(super) fn allocate(version: u64, entry: E) -> NonNull<Self> {
         const { assert!(align_of::<Self>() > KIND_MASK && align_of::<Self>() <= 16) };
         let node = allocate(Layout::new::<Self>()).cast::<Self>();
@@ -341,7 +350,8 @@ impl<E> Leaf<E> {
 
 /// The vtable of a type-erased node.
 pub(super) struct Kind {
-    layout: unsafe fn(NonNull<u8>) -> Layout,
+    /// `None` for a bucket, whose layout depends on its capacity.
+    layout: Option<Layout>,
     /// Drops the node's contents, but does not free the node's memory.
     drop: Option<unsafe fn(NonNull<u8>)>,
     /// Prefetches what `drop` changes outside the node.
@@ -349,20 +359,15 @@ pub(super) struct Kind {
 }
 
 impl Kind {
-    const BRANCH: &'static Self = &Self { layout: |_| Layout::new::<Branch>(), drop: None, prefetch: None };
+    const BRANCH: &'static Self = &Self { layout: Some(Layout::new::<Branch>()), drop: None, prefetch: None };
 
-    const BUCKET: &'static Self = &Self {
-        // SAFETY: the contract of `Node` guarantees that `node` is a live bucket. `cap` never changes.
-        layout: |node| Bucket::layout(unsafe { node.cast::<BucketHead>().as_ref() }.cap),
-        drop: None,
-        prefetch: None,
-    };
+    const BUCKET: &'static Self = &Self { layout: None, drop: None, prefetch: None };
 
     const fn leaf<E: Entry>() -> &'static Self {
         struct Of<E>(PhantomData<E>);
         impl<E: Entry> Of<E> {
             const KIND: &'static Kind = &Kind {
-                layout: |_| Layout::new::<Leaf<E>>(),
+                layout: Some(Layout::new::<Leaf<E>>()),
                 // SAFETY: `Node` calls this only once, with a leaf of `E` whose entry is no longer in use.
                 drop: Some(|node| unsafe { ptr::drop_in_place(&raw mut (*node.cast::<Leaf<E>>().as_ptr()).entry) }),
                 // SAFETY: `Node` calls this with a live leaf of `E`.
@@ -448,21 +453,28 @@ impl Node {
     }
 
     /// The size of the node in bytes, excluding the data that its entry points to.
+    #[inline(always)]
     pub(super) fn size(self) -> usize {
-        // SAFETY: the type's invariant guarantees that the node is alive and that `self.kind` is its kind.
-        unsafe { (self.kind.layout)(self.address()) }.size()
+        self.layout().size()
+    }
+
+    #[inline(always)]
+    fn layout(self) -> Layout {
+        // SAFETY: by the type's invariant, a node whose kind has no layout is a live bucket. `cap` never changes.
+        self.kind.layout.unwrap_or_else(|| Bucket::layout(unsafe { self.address().cast::<BucketHead>().as_ref() }.cap))
     }
 
     /// Frees this node, but not the nodes below it. If the node is a leaf, its entry is dropped.
     ///
     /// # Safety
     /// No reader and no other `Node` uses the node now or later.
+    #[inline(always)]
     pub(super) unsafe fn free(self) {
         // SAFETY: by the type's invariant, the node is alive and of this kind. The caller guarantees that this is its
         // last use. The node was allocated with `layout`.
         unsafe {
             let address = self.address();
-            let layout = (self.kind.layout)(address);
+            let layout = self.layout();
             if let Some(drop) = self.kind.drop {
                 drop(address);
             }

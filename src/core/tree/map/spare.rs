@@ -9,6 +9,8 @@ use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::cell::RefCell;
 use std::ptr::NonNull;
 
+use super::cache::prefetch;
+
 /// The sizes of small blocks are rounded up to a multiple of this, which is also their alignment.
 const STEP: usize = 8;
 const SIZES: usize = 32;
@@ -31,7 +33,13 @@ impl Spares {
 
     #[inline]
     fn pop(&mut self, index: usize) -> Option<NonNull<u8>> {
-        self.stacks[index].pop().inspect(|_| self.bytes -= layout_of(index).size())
+        let block = self.stacks[index].pop()?;
+        let size = layout_of(index).size();
+        self.bytes -= size;
+        if let Some(next) = self.stacks[index].last() {
+            prefetch(next.as_ptr(), size);
+        }
+        Some(block)
     }
 
     /// Returns whether it has taken the block.
