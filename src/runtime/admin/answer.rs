@@ -312,8 +312,11 @@ fn dump(out: &mut String, status: &Status) {
     expiring.sort_by_key(|(time, _)| *time);
     let sets = expiring.chunk_by(|one, other| one.0 == other.0);
     put(out, format_args!("Connections Sets ({})/({}):\n", sets.clone().count(), expiring.len()));
+    // Each millisecond may have a set, but a date shows only seconds.
+    let mut dates = HashMap::with_hasher(FixedState::default());
     for set in sets {
-        put(out, format_args!("{} expire at {}:\n", set.len(), java::date(set[0].0)));
+        let date = dates.entry(set[0].0.0.div_euclid(1000)).or_insert_with(|| java::date(set[0].0));
+        put(out, format_args!("{} expire at {date}:\n", set.len()));
         for (_, connection) in set {
             let session = connection.session.as_ref().map_or(SessionId::NONE, |session| session.id);
             put(out, format_args!("\tip: {} sessionId: {session}\n", java::address(connection.peer)));

@@ -1,5 +1,6 @@
 //! Java's formats for the numbers, times and addresses that appear in responses.
 
+use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 
 use zoo_core::time::WallTime;
@@ -91,14 +92,14 @@ pub fn iso_time(time: WallTime) -> String {
 
 /// Formats an address like Java's `InetSocketAddress.toString` without a host name: `/10.0.0.1:4711`,
 /// `/[0:0:0:0:0:0:0:1]:4711`.
-pub(super) fn address(address: SocketAddr) -> String {
-    match address.ip().to_canonical() {
-        IpAddr::V4(ip) => format!("/{ip}:{}", address.port()),
+pub(super) fn address(address: SocketAddr) -> impl fmt::Display {
+    fmt::from_fn(move |f| match address.ip().to_canonical() {
+        IpAddr::V4(ip) => write!(f, "/{ip}:{}", address.port()),
         IpAddr::V6(ip) => {
             let groups: Vec<_> = ip.segments().iter().map(|group| format!("{group:x}")).collect();
-            format!("/[{}]:{}", groups.join(":"), address.port())
+            write!(f, "/[{}]:{}", groups.join(":"), address.port())
         }
-    }
+    })
 }
 
 #[cfg(test)]
@@ -141,8 +142,8 @@ mod tests {
 
     #[test]
     fn addresses() {
-        assert_eq!(address("10.0.0.1:4711".parse().unwrap()), "/10.0.0.1:4711");
-        assert_eq!(address("[::1]:4711".parse().unwrap()), "/[0:0:0:0:0:0:0:1]:4711");
-        assert_eq!(address("[::ffff:10.0.0.1]:4711".parse().unwrap()), "/10.0.0.1:4711");
+        assert_eq!(address("10.0.0.1:4711".parse().unwrap()).to_string(), "/10.0.0.1:4711");
+        assert_eq!(address("[::1]:4711".parse().unwrap()).to_string(), "/[0:0:0:0:0:0:0:1]:4711");
+        assert_eq!(address("[::ffff:10.0.0.1]:4711".parse().unwrap()).to_string(), "/10.0.0.1:4711");
     }
 }

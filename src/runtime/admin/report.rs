@@ -53,7 +53,7 @@ fn connection_lists(status: &Status, describe: impl Fn(&ConnectionStatus) -> Fie
 
 fn connection_brief(connection: &ConnectionStatus) -> Fields {
     fields![
-        "remote_socket_address" => java::address(connection.peer).trim_start_matches('/'),
+        "remote_socket_address" => java::address(connection.peer).to_string().trim_start_matches('/'),
         "interest_ops" => connection.interest_ops(),
         "outstanding_requests" => connection.queued,
         "packets_received" => connection.received,
@@ -154,7 +154,7 @@ pub fn monitor(status: &Status) -> Fields {
 pub fn observers(observers: &[ObserverStatus]) -> Fields {
     let describe = |observer: &ObserverStatus| {
         fields![
-            "remote_socket_address" => java::address(observer.peer),
+            "remote_socket_address" => java::address(observer.peer).to_string(),
             "sid" => observer.server.0,
             "established" => observer.established.0,
             "queued_packets" => observer.queued,
