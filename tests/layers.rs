@@ -12,6 +12,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("count", 0),
     ("ids", 0),
     ("memory_plan", 0),
+    ("outlook", 0),
     ("random", 0),
     ("text", 0),
     ("time", 0),

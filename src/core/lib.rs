@@ -12,6 +12,7 @@ pub mod latency;
 pub mod lineage;
 pub mod memory_plan;
 pub mod metrics;
+pub mod outlook;
 pub mod pipeline;
 pub mod quorum;
 pub mod random;

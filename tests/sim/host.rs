@@ -283,15 +283,21 @@ impl Host {
         false
     }
 
-    /// Runs the shard until it has nothing to do at once, and takes its output.
-    fn settle(&mut self) -> Vec<Output> {
+    /// Runs the shard until it has nothing to do at once, and takes its output. A shard that `is_woken` leaves its inbox to
+    /// that turn if it can, as if the messages came a moment later.
+    fn settle(&mut self, is_woken: bool) -> Vec<Output> {
         loop {
+            if !is_woken && self.shard.is_behind() {
+                self.drain_inbox();
+            }
             self.shard.end_turn();
             while self.shard.wants_inbox() {
                 self.drain_inbox();
                 self.shard.inbox_drained();
             }
-            if !self.read() {
+            if self.shard.widens_attention() && !is_woken && !self.inbox.is_empty() {
+                self.drain_inbox();
+            } else if !self.read() {
                 break;
             }
         }
@@ -348,6 +354,23 @@ impl World {
         });
     }
 
+    /// Lets a shard handle the batches that have not woken it. None of them may have anything for a client.
+    pub fn pass_waiting_batches(&mut self, server: usize, shard: usize) {
+        let Some(process) = self.process(server).filter(|process| !process.is_shard_due[shard]) else { return };
+        if process.shards[shard].inbox.is_empty() {
+            return;
+        }
+        let mut has_sent = false;
+        self.on_shard(server, shard, |host| {
+            let before = host.shard.stats_mut().packets_sent;
+            host.drain_inbox();
+            has_sent = host.shard.stats_mut().packets_sent > before;
+        });
+        if has_sent {
+            self.check(Err(format!("shard {shard} of server {server} has slept through a watch event")));
+        }
+    }
+
     /// Passes an event to a shard, and sends the turn's output to the replica and to the clients.
     pub fn on_shard(&mut self, server: usize, shard: usize, event: impl FnOnce(&mut Host)) {
         let own = &mut self.servers[server];
@@ -356,7 +379,7 @@ impl World {
         host.clock.0.set(own.clock.instant(self.now));
         let incomplete_before = host.incomplete_catch_ups();
         event(host);
-        let (output, batch) = (host.settle(), host.shard.take_outgoing());
+        let (output, batch) = (host.settle(process.is_shard_due[shard]), host.shard.take_outgoing());
         self.ledger.incomplete_catch_ups += host.incomplete_catch_ups() - incomplete_before;
         if host.continues_at.is_none() && (host.shard.has_deferred() || host.full_streams().next().is_some()) {
             let delay = self.random.between(1, BUSY_MAX);

@@ -23,7 +23,7 @@ use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{MemoryReport, Replica, USUAL_RECORD_LEN, ceiling};
+use zoo_core::replica::{Intake, MemoryReport, Now, PORTION_MIN, Replica, USUAL_RECORD_LEN, ceiling};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
 use zoo_core::storage::StorageError;
@@ -182,6 +182,7 @@ impl Server {
 pub struct Process {
     pub replica: Replica,
     pub inbox: VecDeque<Event>,
+    intake: Intake,
     pub is_replica_due: bool,
     next_log_tick: Instant,
     /// When the replica's timer fires next.
@@ -198,7 +199,7 @@ pub struct Process {
     is_disk_due: bool,
     pub shards: Vec<Host>,
     pub shared: Arc<Shared>,
-    is_shard_due: Vec<bool>,
+    pub is_shard_due: Vec<bool>,
     /// Whether learners may connect.
     pub is_listening: bool,
     pub next_link: u32,
@@ -388,6 +389,7 @@ impl World {
                 let process = Process {
                     replica,
                     inbox: VecDeque::new(),
+                    intake: Intake::new(if self.plan.seed % 2 == 1 { 1 } else { PORTION_MIN }),
                     is_replica_due: false,
                     next_log_tick: Instant(0),
                     timer_at: None,
@@ -617,9 +619,14 @@ impl World {
 
     /// Queues an event for the replica's next turn.
     pub fn send_to_replica(&mut self, server: usize, event: Event) {
-        let life = self.servers[server].life;
         let Some(process) = self.process(server) else { return };
         process.inbox.push_back(event);
+        self.wake_replica(server);
+    }
+
+    fn wake_replica(&mut self, server: usize) {
+        let life = self.servers[server].life;
+        let Some(process) = self.process(server) else { return };
         if !process.is_replica_due {
             process.is_replica_due = true;
             let delay = self.wake_up();
@@ -646,8 +653,12 @@ impl World {
             ToShard::ServingState(_, version) => process.shared.announce(version.zxid()),
             _ => {}
         }
+        let may_wait = matches!(&message, ToShard::Published(published)
+            if !published.answers(shard) && !process.shared.must_wake(shard, published));
         process.shards[shard].inbox.push_back(message);
-        self.wake_shard(server, shard);
+        if !may_wait {
+            self.wake_shard(server, shard);
+        }
     }
 
     pub fn wake_shard(&mut self, server: usize, shard: usize) {
@@ -692,7 +703,10 @@ impl World {
     /// Delivers a tick to the shards.
     pub fn shard_tick(&mut self, server: usize) {
         let life = self.servers[server].life;
-        (0..self.plan.shards).for_each(|shard| self.on_shard(server, shard, |host| host.shard.tick()));
+        for shard in 0..self.plan.shards {
+            self.pass_waiting_batches(server, shard);
+            self.on_shard(server, shard, |host| host.shard.tick());
+        }
         let period = u64::from((self.plan.tick_ms / 4).clamp(20, 500)) * 1000;
         self.at(period, Due::ShardTick { server, life });
     }
@@ -717,13 +731,8 @@ impl World {
         if let Some(report) = memory {
             process.replica.report_memory(now, report);
         }
-        for event in std::mem::take(&mut process.inbox) {
-            if self.step_towards_crash(server) {
-                return;
-            }
-            let Some(process) = self.process(server) else { return };
-            process.replica.handle(now, event);
-            process.replica.check_invariants();
+        if self.pass_events(server, now).is_none() {
+            return;
         }
         let Some(process) = self.process(server) else { return };
         if now.instant >= process.replica.next_tick() {
@@ -759,6 +768,42 @@ impl World {
         if self.process(server).is_some_and(|process| process.shutdown.is_some()) {
             self.command(server, Command::Close);
         }
+    }
+
+    /// Passes the inbox to the replica, and a portion of the shards' batches. Returns `None` if the server has ended.
+    fn pass_events(&mut self, server: usize, now: Now) -> Option<()> {
+        let process = self.process(server)?;
+        let mut events = Vec::new();
+        for event in std::mem::take(&mut process.inbox) {
+            match event {
+                Event::Shard(batch) => process.intake.push(batch),
+                Event::Stop => events.extend(process.intake.take_all().map(Event::Shard).chain([event])),
+                event => events.push(event),
+            }
+        }
+        events.into_iter().try_for_each(|event| self.pass_event(server, now, event))?;
+        let process = self.process(server)?;
+        if process.intake.is_long() {
+            process.replica.end_turn(now);
+            self.perform_actions(server);
+            self.grant_lease(server);
+        }
+        let process = self.process(server)?;
+        let portion = Vec::from_iter(process.intake.take_portion(&process.replica, now.instant));
+        if !process.intake.is_empty() {
+            self.wake_replica(server);
+        }
+        portion.into_iter().try_for_each(|batch| self.pass_event(server, now, Event::Shard(batch)))
+    }
+
+    fn pass_event(&mut self, server: usize, now: Now, event: Event) -> Option<()> {
+        if self.step_towards_crash(server) {
+            return None;
+        }
+        let process = self.process(server)?;
+        process.replica.handle(now, event);
+        process.replica.check_invariants();
+        Some(())
     }
 
     fn perform_actions(&mut self, server: usize) {

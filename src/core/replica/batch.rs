@@ -27,6 +27,12 @@ pub struct Published {
 }
 
 impl Published {
+    /// About how many requests the batch completes, here or on other servers.
+    pub fn request_count(&self) -> usize {
+        let count = |one: &SubBatch| one.changes.len().max(one.replies.iter().map(Vec::len).sum());
+        self.sub_batches.iter().map(count).sum()
+    }
+
     /// Whether the batch has a response for a client of this shard.
     pub fn answers(&self, shard: usize) -> bool {
         self.sub_batches.iter().any(|sub_batch| !sub_batch.replies[shard].is_empty())

@@ -151,8 +151,10 @@ pub enum QueryKind {
     Sessions,
     /// A list of all watches.
     Watches,
-    /// The numbers of watches, watched paths and watching sessions.
+    /// Each shard's numbers of watches, watched paths and watching sessions.
     WatchCounts,
+    /// The same, and a hash of each watched path, because several shards may have it.
+    WatchHashes,
     /// Reset the counters and latencies. The answer carries their values from before the reset.
     ResetStats,
     /// Reset the counters of each connection.

@@ -23,6 +23,7 @@
 //!
 //! | Module | Responsibility |
 //! |---|---|
+//! | `intake` | [`Intake`]: passes a long line of requests to the replica in portions. |
 //! | `node` | [`Replica`]: passes each event to a standalone server or a member. |
 //! | `standalone` | A server without an ensemble. It commits what its own log has synced. |
 //! | `member` | An ensemble member and its roles: looking, leading and following. |
@@ -40,6 +41,7 @@ mod close_reason;
 mod common;
 mod connection_id;
 pub mod event;
+mod intake;
 mod member;
 mod memory;
 pub mod message;
@@ -54,6 +56,7 @@ mod transfer;
 pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
+pub use intake::{Intake, PORTION_MIN};
 pub use member::EnsembleOptions;
 pub use memory::{MemoryReport, ceiling, could_hold, quota};
 pub use node::Replica;

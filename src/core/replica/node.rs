@@ -202,6 +202,16 @@ impl Replica {
         }
     }
 
+    /// Whether requests may wait for a later turn. A tick must see all heartbeats, and a shutdown all accepted writes. A
+    /// learner only passes requests on.
+    pub(super) fn takes_portions(&self, now: Instant) -> bool {
+        self.creates_transactions() && self.shutdown == Shutdown::NotRequested && now < self.next_tick()
+    }
+
+    fn creates_transactions(&self) -> bool {
+        matches!(self.serving_state(), ServingState::Standalone | ServingState::Leading)
+    }
+
     fn ignores_ticks(&self) -> bool {
         matches!(self.shutdown, Shutdown::Draining(_)) || self.ticks.is_quiet(self.common.now().instant)
     }
@@ -242,7 +252,7 @@ impl Replica {
 
     /// Prefetches for the next writes, unless this server only forwards them.
     fn prefetch(&self, bodies: &[u8], items: &[ShardItem]) {
-        if matches!(self.serving_state(), ServingState::Standalone | ServingState::Leading) {
+        if self.creates_transactions() {
             self.common.pipeline().view().prefetch_writes(items.iter().take(AHEAD_MAX).filter_map(|item| match item {
                 ShardItem::Write(write) => Some((write.op, &bodies[write.body.clone()])),
                 _ => None,
@@ -342,6 +352,11 @@ impl Replica {
     /// Takes a snapshot after the next write.
     pub fn request_snapshot(&mut self) {
         self.common.snapshots_mut().request();
+    }
+
+    /// Whether a transaction or a response waits for its commit.
+    pub fn awaits_commit(&self) -> bool {
+        !self.common.is_drained()
     }
 
     /// Whether everything that was accepted is durable and published.

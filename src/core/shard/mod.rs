@@ -9,6 +9,8 @@
 //! | `connection/` | the state of one connection, its buffers, their memory and its life cycle |
 //! | `requests/` | admits and executes requests, and logs the slow ones |
 //! | `commits/` | turns committed batches into watch events and responses |
+//! | `attention`, `attention_level` | which batches must wake the shard |
+//! | `outlook` | what the shard waits for, so that its host can poll or let input gather |
 //! | `wait`, `schedule` | why a connection waits; resumes it, and runs deferred work within one budget |
 //! | `keeper` | ClickHouse's feature flags and framing |
 //! | `lease` | silences the shard while the server has no lease |
@@ -20,10 +22,13 @@
 //!
 //! 1. call [`Shard::end_turn`], which sends each connection's output with one write;
 //! 2. while [`Shard::wants_inbox`], pass on all of the replica's messages, and call [`Shard::inbox_drained`];
-//! 3. pass [`Shard::take_outgoing`] to the replica;
-//! 4. if [`Shard::has_deferred`], poll its sockets, and then call [`Shard::run_deferred`];
-//! 5. while [`Shard::is_pacing`], call [`Shard::pace`] every [`PACE_PERIOD`].
+//! 3. if [`Shard::widens_attention`], pass on those messages too, and begin again;
+//! 4. pass [`Shard::take_outgoing`] to the replica;
+//! 5. if [`Shard::has_deferred`], poll its sockets, and then call [`Shard::run_deferred`];
+//! 6. while [`Shard::is_pacing`], call [`Shard::pace`] every [`PACE_PERIOD`].
 
+mod attention;
+mod attention_level;
 mod clients;
 mod commits;
 mod connection;
@@ -33,6 +38,7 @@ mod keeper;
 mod lease;
 mod limits;
 mod options;
+mod outlook;
 mod requests;
 mod schedule;
 mod shared;
@@ -107,6 +113,8 @@ pub struct Shard {
     schedule: Schedule,
     /// The next batch for the replica.
     outgoing: ShardBatch,
+    /// The number of writes since the last read.
+    writes_in_row: u32,
     memory: Rc<MemoryUsage>,
     turn: Turn,
     stats: ShardStats,
@@ -123,6 +131,9 @@ impl Shard {
         (serving_state, version): (ServingState, Version),
     ) -> Self {
         let memory = Rc::new(MemoryUsage::new(&options, shared.clone()));
+        let mut watches = WatchTable::new(options.hash_seed);
+        let is_first = shared.attention[usize::from(number)].watched.set(watches.begin_filter()).is_ok();
+        assert!(is_first, "a server has two shards with the number {number}");
         Self {
             number,
             serving_state,
@@ -132,7 +143,7 @@ impl Shard {
             keeper: options.keeper,
             lease: LeaseCopy::new(serving_state),
             version,
-            watches: WatchTable::new(options.hash_seed),
+            watches,
             lists: ListCache::new(memory.cached_bytes_max()),
             lists_swept: clock.now(),
             long_reads: LongReads::new(number, shared.clone()),
@@ -142,6 +153,7 @@ impl Shard {
             closed: Vec::new(),
             schedule: Schedule::default(),
             outgoing: ShardBatch::default(),
+            writes_in_row: 0,
             memory,
             turn: Turn::default(),
             stats: ShardStats::default(),
@@ -218,11 +230,6 @@ impl Shard {
     /// The watches. A watcher's number is its connection's slot.
     pub const fn watches(&self) -> &WatchTable {
         &self.watches
-    }
-
-    /// Whether the server has no other shard.
-    pub fn is_alone(&self) -> bool {
-        self.shared.shards() == 1
     }
 
     /// The memory of the cached lists.

@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 
+use super::attention_level::Attention;
+use super::limits::contest::Contest;
 use super::limits::rate::Limits;
 use super::limits::share::Totals;
 use crate::ids::Zxid;
@@ -16,7 +18,9 @@ pub struct Shared {
     /// The limits that the operator has set.
     pub limits: Limits,
     newest: AtomicI64,
+    pub(crate) attention: Vec<Attention>,
     pub(crate) shares: Totals,
+    pub(crate) contest: Contest,
     /// The bytes by which the fair share has grown.
     pub(crate) share_growth: AtomicUsize,
     /// Bytes of unsent output and unhandled input.
@@ -43,6 +47,7 @@ impl Shared {
             buffered_spare: AtomicUsize::new(usize::MAX),
             oldest_reads: (0..shards).map(|_| AtomicU64::new(u64::MAX)).collect(),
             watch_bytes,
+            attention: (0..shards).map(|_| Attention::default()).collect(),
             ..Self::default()
         }
     }

@@ -4,6 +4,7 @@ mod catch_ups;
 mod clients;
 mod long_reads;
 mod memory;
+mod wake_ups;
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

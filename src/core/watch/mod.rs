@@ -17,6 +17,8 @@
 
 mod burst;
 mod census;
+mod filter;
+mod keys;
 mod paths;
 mod prefixes;
 mod slot;
@@ -24,9 +26,11 @@ mod unchecked;
 mod watchers;
 
 use std::iter;
+use std::sync::Arc;
 
 pub use self::burst::{Burst, Events, Fired, positions};
 pub use self::census::WatchCounts;
+pub use self::filter::WatchFilter;
 use self::paths::{IndexEntry, Paths};
 use self::slot::PathSlot;
 pub use self::unchecked::{UncheckedWatch, UncheckedWatches, WatchList};
@@ -170,6 +174,8 @@ pub struct WatchTable {
     data_watches_of: Vec<u32>,
     /// The number of paths that have a data watch.
     data_paths: usize,
+    /// How often `data_paths` has grown.
+    data_paths_added: u64,
     data_watches: usize,
     child_watches: usize,
     recursive_watches: usize,
@@ -227,12 +233,29 @@ impl WatchTable {
             watcher_paths: Vec::new(),
             data_watches_of: Vec::new(),
             data_paths: 0,
+            data_paths_added: 0,
             data_watches: 0,
             child_watches: 0,
             recursive_watches: 0,
             to_notify: Vec::new(),
             unchecked: UncheckedWatches::default(),
         }
+    }
+
+    /// Returns a filter that follows this table from now on. The table must be empty, and no clone of it may be changed.
+    pub(crate) fn begin_filter(&mut self) -> Arc<WatchFilter> {
+        self.paths.begin_filter()
+    }
+
+    /// Whether the filter has got a new path since the last call.
+    #[inline]
+    pub(crate) fn take_has_grown(&mut self) -> bool {
+        self.paths.take_has_grown()
+    }
+
+    /// Whether any watch covers a whole subtree.
+    pub(crate) const fn has_recursive(&self) -> bool {
+        self.recursive_watches > 0
     }
 
     /// The restored watches whose missed events wait for a login.
@@ -248,7 +271,10 @@ impl WatchTable {
         assert!(watcher.0 < Watcher::MAX, "watcher {} is beyond the {} slots of a table", watcher.0, Watcher::MAX);
         let slot = self.paths.get_or_insert(path);
         let watchers = self.paths.watchers_mut(slot);
-        self.data_paths += usize::from(!watchers.has_data_watch() && kind.modes() & IN_DATA != 0);
+        if !watchers.has_data_watch() && kind.modes() & IN_DATA != 0 {
+            self.data_paths += 1;
+            self.data_paths_added += 1;
+        }
         let before = watchers.add(watcher, kind.modes());
         self.count(1, before, before | kind.modes());
         if before == 0 {
@@ -424,6 +450,11 @@ impl WatchTable {
     pub fn summary(&self) -> WatchSummary {
         let watchers = self.data_watches_of.iter().filter(|watches| **watches > 0).count();
         WatchSummary { watchers, paths: self.data_paths, watches: self.data_watches }
+    }
+
+    /// How often a path has got its first data watch, or lost its last.
+    pub const fn data_path_changes(&self) -> u64 {
+        2 * self.data_paths_added - self.data_paths as u64
     }
 
     /// The data watches by path, as `wchp` shows them.

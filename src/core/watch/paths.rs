@@ -4,10 +4,13 @@
 //! also stores the hash, so the index can grow without reading the paths.
 
 use std::hash::BuildHasher;
+use std::sync::Arc;
 
 use foldhash::fast::FixedState;
 use hashbrown::HashTable;
 
+use super::filter::WatchFilter;
+use super::keys::{BLOCK, parent, upper_half};
 use super::prefixes::Prefixes;
 use super::slot::PathSlot;
 use super::watchers::Watchers;
@@ -26,10 +29,6 @@ pub(super) struct IndexEntry {
     hash: u32,
 }
 
-/// Long paths are hashed in blocks of this many bytes. A path starts with the same blocks as its ancestors, so hashing
-/// an ancestor can reuse the work for those blocks.
-const BLOCK: usize = 256;
-
 #[derive(Clone, Debug)]
 pub(super) struct Paths {
     hash_seed: u64,
@@ -43,6 +42,9 @@ pub(super) struct Paths {
     /// A cache that avoids comparing the same long paths repeatedly. It covers only paths that are longer than a
     /// [`BLOCK`]. For each such path, the cache remembers one watched prefix: the one that was found most recently.
     prefixes: Prefixes,
+    filter: Option<Arc<WatchFilter>>,
+    /// Whether a path was added since the last [`Self::take_has_grown`].
+    has_grown: bool,
 }
 
 impl Paths {
@@ -55,7 +57,19 @@ impl Paths {
             text_bytes: 0,
             index: HashTable::new(),
             prefixes: Prefixes::new(hash_seed),
+            filter: None,
+            has_grown: false,
         }
+    }
+
+    pub(super) fn begin_filter(&mut self) -> Arc<WatchFilter> {
+        assert!(self.is_empty(), "a filter must see every path");
+        self.filter.insert(Arc::new(WatchFilter::new(self.hash_seed))).clone()
+    }
+
+    #[inline]
+    pub(super) fn take_has_grown(&mut self) -> bool {
+        std::mem::take(&mut self.has_grown)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -180,6 +194,8 @@ impl Paths {
             }
         };
         self.index.insert_unique(widen(hash), IndexEntry { slot, hash }, |place| widen(place.hash));
+        self.filter.iter().for_each(|filter| filter.count(hash, 1));
+        self.has_grown = true;
         if path.len() > BLOCK {
             self.prefixes.add(slot);
         }
@@ -231,6 +247,7 @@ impl Paths {
             .find_entry(widen(place.hash), |indexed| *indexed == place)
             .expect("a watched path is in the index")
             .remove();
+        self.filter.iter().for_each(|filter| filter.count(place.hash, -1));
         let slot = place.slot;
         let bytes = std::mem::take(&mut self.entries[slot.0 as usize].path).len();
         self.text_bytes -= bytes;
@@ -240,32 +257,16 @@ impl Paths {
         self.reusable.push(slot);
         if self.is_empty() {
             // The last watch is gone, so release all memory.
-            *self = Self::new(self.hash_seed);
+            *self = Self { filter: self.filter.take(), ..Self::new(self.hash_seed) };
         } else if self.len() * 8 < self.index.capacity() {
             self.index.shrink_to(self.len() * 2, |place| widen(place.hash));
         }
     }
 }
 
-/// The upper 32 bits of a hash, which are better mixed than the lower ones.
-const fn upper_half(hash: u64) -> u32 {
-    (hash >> 32) as u32
-}
-
 /// The index uses both the lowest and the highest bits of a hash.
 const fn widen(hash: u32) -> u64 {
     (hash as u64) << 32 | hash as u64
-}
-
-/// The parent path. `None` for the root.
-#[inline]
-fn parent(path: &str) -> Option<&str> {
-    // Scan bytes directly: most paths are short, and `rfind` has setup costs that only pay off for long ones.
-    match path.bytes().rposition(|byte| byte == b'/')? {
-        0 if path.len() > 1 => Some("/"),
-        0 => None,
-        slash => Some(&path[..slash]),
-    }
 }
 
 #[cfg(test)]

@@ -10,10 +10,12 @@
 //! | [`listings`], `list_query`, `watch_list`, `filter` | lists of connections and watches, their memory limit and their filter |
 //! | `sight` | hides the names that the ACLs hide from a reader |
 //! | [`top`] | who causes the load, and what fills the tree |
+//! | [`busy`] | how long each thread has worked |
 //! | `health_monitor`, `diagnosis` | judge the server's health, and explain why a member waits |
 //! | [`disk_monitor`], `space_monitor` | warn of a slow or hanging disk, and measure its free space |
 //! | `info` | what is fixed at startup |
 
+pub mod busy;
 pub(crate) mod command_waiters;
 pub(crate) mod diagnosis;
 pub mod disk_monitor;
@@ -31,7 +33,7 @@ pub(crate) mod space_monitor;
 pub(crate) mod status_reports;
 mod summary;
 pub mod top;
-mod watch_list;
+pub(crate) mod watch_list;
 
 pub use filter::Filter;
 pub use info::ServerInfo;

@@ -25,7 +25,7 @@ use crate::os::{clock, process};
 use super::query::QueryResult;
 use super::recorded::recorded;
 use super::sight::Sight;
-use super::watch_list::WatchCount;
+use super::watch_list::PathCount;
 
 /// Lists of this size have about a hundred entries.
 const SHORT_BYTES_MAX: usize = 16 << 10;
@@ -46,6 +46,7 @@ pub struct StatusReports {
     /// When the server took its current role.
     pub(crate) since: Instant,
     pub(crate) listings: Arc<Listings>,
+    pub(crate) watched_paths: Arc<PathCount>,
     /// The reports of the replica and all shards, if the command needs them.
     pub(crate) query_result: Option<Box<QueryResult>>,
     pub(crate) info: Arc<ServerInfo>,
@@ -249,7 +250,8 @@ impl StatusReports {
         status.connections = connections().cloned().collect();
         let mut shown = sight.show_each();
         watched().for_each(|(path, sessions)| status.watches.add(&shown(path), sessions));
-        status.watch_summary = WatchCount::summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
+        status.watch_summary =
+            self.watched_paths.summary(&shards.iter().map(|shard| &shard.counted).collect::<Vec<_>>());
         let wall = clock::wall();
         for session in &query_result.replica.sessions {
             let at = WallTime(wall.0 + session.expires_in_ms as i64);

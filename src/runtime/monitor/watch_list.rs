@@ -2,6 +2,7 @@
 //! watches, so it visits them in slices and serves its clients between the slices.
 
 use std::collections::HashSet;
+use std::sync::{Mutex, PoisonError};
 
 use foldhash::fast::FixedState;
 use zoo_core::ids::SessionId;
@@ -49,18 +50,21 @@ impl WatchList {
     }
 }
 
-/// Counts a shard's data watches. Several shards may watch the same path, so each of several adds the hashes of its paths.
+/// Counts a shard's data watches. Several shards may watch the same path, so each can add the hashes of its paths.
 #[derive(Debug, Default)]
 pub(crate) struct WatchCount {
     summary: WatchSummary,
+    /// [`WatchTable::data_path_changes`], from before the first hash.
+    changes: u64,
     hashes: Vec<u64>,
     position: usize,
 }
 
 impl WatchCount {
-    /// Takes the table's counters. They are enough for a server with one shard.
+    /// Takes the table's counters.
     pub(crate) fn read_counters(&mut self, table: &WatchTable) {
         self.summary = table.summary();
+        self.changes = table.data_path_changes();
     }
 
     /// Hashes the paths of the next slice of the watch table, and returns whether more slices remain. All shards must use
@@ -70,23 +74,48 @@ impl WatchCount {
         next.inspect(|next| self.position = *next).is_some()
     }
 
-    /// An upper bound of the memory of this count, and of its copy in [`Self::summary`].
+    /// An upper bound of the memory of this count, and of its copy in [`PathCount::summary`].
     pub(crate) fn bytes(&self) -> usize {
         5 * self.hashes.len() * size_of::<u64>()
     }
+}
 
-    /// Merges the counts of all shards.
-    pub(crate) fn summary(counts: &[&Self]) -> WatchSummary {
-        if let [only] = counts {
-            return only.summary;
+/// Finds the number of paths that all shards together watch. It keeps the last one, which holds until a shard's paths change.
+#[derive(Debug, Default)]
+pub(crate) struct PathCount {
+    /// The sum of the shards' changes, and the number of paths at that time.
+    last: Mutex<(u64, usize)>,
+}
+
+impl PathCount {
+    /// Makes the counts of all shards add up without hashes. Returns false if that is not possible.
+    pub(crate) fn try_complete(&self, mut counts: Vec<&mut WatchCount>) -> bool {
+        let changes: u64 = counts.iter().map(|count| count.changes).sum();
+        counts.retain(|count| count.summary.paths > 0);
+        if counts.len() <= 1 {
+            return true;
         }
-        let all = counts.iter().map(|count| count.hashes.len()).sum();
-        let mut paths = HashSet::<u64, _>::with_capacity_and_hasher(all, FixedState::default());
-        counts.iter().for_each(|count| paths.extend(&count.hashes));
+        let (counted_at, paths) = *self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        counts.iter_mut().for_each(|count| count.summary.paths = 0);
+        counts[0].summary.paths = paths;
+        counted_at == changes
+    }
+
+    /// Merges the counts of all shards, which are complete or have hashes.
+    pub(crate) fn summary(&self, counts: &[&WatchCount]) -> WatchSummary {
+        let sum = |part: fn(&WatchCount) -> usize| counts.iter().copied().map(part).sum();
+        let mut paths = sum(|count| count.summary.paths);
+        if let hashes @ 1.. = sum(|count| count.hashes.len()) {
+            let mut distinct = HashSet::<u64, _>::with_capacity_and_hasher(hashes, FixedState::default());
+            counts.iter().for_each(|count| distinct.extend(&count.hashes));
+            paths = distinct.len();
+            let changes = counts.iter().map(|count| count.changes).sum();
+            *self.last.lock().unwrap_or_else(PoisonError::into_inner) = (changes, paths);
+        }
         WatchSummary {
-            watchers: counts.iter().map(|count| count.summary.watchers).sum(),
-            paths: paths.len(),
-            watches: counts.iter().map(|count| count.summary.watches).sum(),
+            watchers: sum(|count| count.summary.watchers),
+            paths,
+            watches: sum(|count| count.summary.watches),
         }
     }
 }
@@ -98,6 +127,37 @@ mod tests {
     use zoo_core::watch::{WatchKind, WatcherType};
 
     use super::*;
+
+    #[test]
+    fn paths_are_hashed_only_if_several_shards_have_some_and_they_have_changed() {
+        let total = PathCount::default();
+        let count = |tables: &[WatchTable; 2]| {
+            let read = |table| {
+                let mut count = WatchCount::default();
+                count.read_counters(table);
+                count
+            };
+            let mut counts = [read(&tables[0]), read(&tables[1])];
+            let is_complete = total.try_complete(counts.iter_mut().collect());
+            for (count, table) in counts.iter_mut().zip(tables).filter(|_| !is_complete) {
+                *count = read(table);
+                while count.add_slice(table, |path| path.iter().fold(0, |hash, byte| hash << 8 | u64::from(*byte))) {}
+            }
+            (total.summary(&counts.each_ref()).paths, is_complete)
+        };
+        let mut tables = [WatchTable::new(1), WatchTable::new(1)];
+        tables[0].add("/a", WatchKind::Data, Watcher(1));
+        tables[0].add("/b", WatchKind::Data, Watcher(1));
+        assert_eq!(count(&tables), (2, true));
+        tables[1].add("/b", WatchKind::Data, Watcher(1));
+        assert_eq!([count(&tables), count(&tables)], [(2, false), (2, true)]);
+        // Each shard has as many paths as before.
+        tables[1].remove("/b", WatcherType::Any, Watcher(1));
+        tables[1].add("/c", WatchKind::Data, Watcher(1));
+        assert_eq!([count(&tables), count(&tables)], [(3, false), (3, true)]);
+        tables[0].remove("/a", WatcherType::Any, Watcher(1));
+        assert_eq!(count(&tables), (2, false));
+    }
 
     #[test]
     fn watches_that_outlast_the_copy_are_listed_once() {

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use zoo_core::ids::Zxid;
 use zoo_core::metrics::Counter;
+use zoo_core::outlook::{CROWD_MIN, Outlook};
 use zoo_core::quorum::Configurations;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::Disk;
@@ -20,11 +21,13 @@ use crate::admin::scrub::ScrubStatus;
 use crate::datadir::{Upkeep, progress_log};
 use crate::os::clock;
 use crate::os::executor::inbox::{Receiver, Sender};
+use crate::os::executor::spin;
 use crate::os::process::allocator;
 
 use super::archiver::Exchange;
 use super::messages::{LogCommand, LogMessage, ToReplicaInbox};
 use super::options::ConfigStore;
+use crate::monitor::busy::{BusyTimes, Thread};
 use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
 use crate::monitor::space_monitor::SpaceMonitor;
 
@@ -142,7 +145,12 @@ fn take(
                 reporter.send(LogMessage::MayBeginEmpty);
             }
             allocator::release_if_due();
+            reporter.busy_times.note(Thread::Log, clock::now());
             reporter.space.on_tick(reporter.activity, clock::now());
+        }
+        LogCommand::Core(Command::Append(batch)) => {
+            spin::expect(if batch.records() as usize >= CROWD_MIN { Outlook::URGENT_CROWD } else { Outlook::Request });
+            core.handle(Command::Append(batch));
         }
         LogCommand::Core(command) => core.handle(command),
         LogCommand::Configure(configurations) => reporter.send(save_configurations(config_store, &configurations)),
@@ -188,6 +196,7 @@ pub(super) struct Reporter<'a> {
     pub(super) upkeep: Upkeep,
     pub(super) archiver: Option<Arc<Exchange>>,
     pub(super) activity: &'a DiskActivity,
+    pub(super) busy_times: Arc<BusyTimes>,
 }
 
 /// A report that the log thread must handle itself.

@@ -29,7 +29,7 @@ use zoo_core::zab::{History, HistoryOptions};
 use crate::datadir::{self, Finished, Folder, Opened, Recovered, Upkeep};
 use crate::os::executor::backend::BackendError;
 use crate::os::executor::inbox::{self, Receiver, Sender};
-use crate::os::executor::{self, Alarm, JoinHandle, spawn_local};
+use crate::os::executor::{self, Alarm, JoinHandle, spawn_local, spin};
 use crate::os::net::listener::{BindError, HeldPort, Listener};
 use crate::os::process::limits;
 use crate::os::process::memory::{self, Memory, Usage};
@@ -44,6 +44,7 @@ use super::options::{ConfigStore, EnsembleOptions, Options};
 use super::peers;
 use super::replica_loop::{self, EnsembleWiring, Wiring};
 use super::shard::{self, PortKind, SharedState, ToShardInbox};
+use crate::monitor::busy::BusyTimes;
 use crate::monitor::disk_monitor::{DiskActivity, SlowOperations};
 use crate::monitor::health_monitor::{HealthMonitor, Setup};
 use crate::monitor::meters::Recovery;
@@ -288,6 +289,19 @@ fn warn_of_quota(condition: &Condition) {
     }
 }
 
+fn shared_state(options: &Options, replica: &Replica, usage: Usage) -> SharedState {
+    let shared = SharedState {
+        connections_max: options.connections_max.into(),
+        busy_times: Arc::new(BusyTimes::new(options.cores.replica_joins_shard)),
+        ..SharedState::new(options.cores.shards.len(), replica.published_version())
+    };
+    for limit in &options.shard.core.limits {
+        shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
+    }
+    shared.report_memory(usage);
+    shared
+}
+
 /// The sending ends of all threads' inboxes.
 #[derive(Clone)]
 struct Senders {
@@ -338,19 +352,23 @@ struct LogParts {
     inbox: Receiver<LogCommand>,
     activity: Arc<DiskActivity>,
     archiver: Option<Arc<Exchange>>,
+    busy_times: Arc<BusyTimes>,
 }
 
 fn spawn_log(options: &Options, parts: LogParts, senders: &Senders) -> Result<thread::JoinHandle<Ended>, StartError> {
-    let LogParts { folder, core, upkeep, config_store, mut inbox, activity, archiver } = parts;
+    let LogParts { folder, core, upkeep, config_store, mut inbox, activity, archiver, busy_times } = parts;
     inbox.attach_doorbell(&folder.doorbell);
     let (reports, has_failed, alarm) = (senders.replica.clone(), senders.has_failed.clone(), senders.alarm());
     let (disk, settings, sync_warning) = (folder.disk, options.data_dir().recovery, options.sync_warning);
     let space = SpaceMonitor::default();
+    let may_poll = options.cores.may_poll_on(options.cores.log);
     limits::spawn_thread("zoo-log", options.cores.log, move || {
         let _guard = alarm.guard();
         limits::request_time_slice(LOG_TIME_SLICE);
+        spin::allow(may_poll);
         let slow = SlowOperations::new(sync_warning, &activity);
-        let reporter = Reporter { to_replica: &reports, slow, space, upkeep, archiver, activity: &activity };
+        let reporter =
+            Reporter { to_replica: &reports, slow, space, upkeep, archiver, activity: &activity, busy_times };
         let ended = log_thread::run(disk, core, &settings, config_store.as_deref(), inbox, reporter);
         if matches!(ended, Ended::Failed(_)) {
             has_failed.store(true, Ordering::SeqCst);
@@ -375,7 +393,6 @@ struct ExecutorParts {
 /// fails to start.
 fn spawn_executors(
     options: Options,
-    hosting: Hosting,
     parts: ExecutorParts,
     senders: &Senders,
     started: &mut Vec<JoinHandle>,
@@ -383,9 +400,10 @@ fn spawn_executors(
     let ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, ports, port_manager_inbox } = parts;
     let (cores, kinds) =
         (&options.cores, PortKinds { plain: plain_kind(&options), has_tls: options.shard.tls.is_some() });
-    let executor_options = |time_slice| executor::Options {
+    let executor_options = |time_slice, core| executor::Options {
         io: options.io,
         time_slice,
+        may_poll: cores.may_poll_on(core),
         alarm: Some(senders.alarm()),
         // Embedding and `restore` start servers repeatedly, and a dropped executor would leak a descriptor.
         is_pooled: true,
@@ -397,10 +415,11 @@ fn spawn_executors(
     // If the first shard and the replica share a core, they also share an executor. Their messages then need no thread
     // wake-up.
     let mut with_shard = None;
-    if cores.replica_joins_shard || hosting == Hosting::Embedded {
+    if cores.replica_joins_shard {
         with_shard = Some(replica);
     } else {
-        started.push(executor::spawn("zoo-replica", cores.replica, executor_options(REPLICA_TIME_SLICE), replica)?);
+        let options = executor_options(REPLICA_TIME_SLICE, cores.replica);
+        started.push(executor::spawn("zoo-replica", cores.replica, options, replica)?);
     }
 
     let shard_options = Arc::new(options.shard);
@@ -424,7 +443,8 @@ fn spawn_executors(
                 spawn_local(port_manager.apply_changes(port_manager_inbox));
             }
             let inbox = (to_shards[usize::from(number)].clone(), inbox);
-            let shard = shard::run(number, shard_options, shared, (serving_state, version), inbox, to_replica);
+            let start = (serving_state, version);
+            let shard = shard::run(number, shard_options, shared, start, inbox, to_replica, replica.is_none());
             match replica {
                 // Run the replica and the shard in one task, which ends only when both have finished. With separate
                 // tasks, the executor would stop when the shard exits. The replica could then be dropped before it has
@@ -433,7 +453,8 @@ fn spawn_executors(
                 None => shard.await,
             }
         };
-        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, executor_options(SHARD_TIME_SLICE), run)?);
+        let options = executor_options(SHARD_TIME_SLICE, *core);
+        started.push(executor::spawn(&format!("zoo-shard-{number}"), *core, options, run)?);
     }
     Ok(())
 }
@@ -453,6 +474,7 @@ impl Server {
     pub(super) fn start_hosted(mut options: Options, hosting: Hosting) -> Result<Self, StartError> {
         prepare_limits();
         align_lengths(&mut options);
+        options.cores.replica_joins_shard |= hosting == Hosting::Embedded;
         let memory = Memory::find();
         options.fit_into(memory.limit());
         let data_dir = options.data_dir();
@@ -479,18 +501,14 @@ impl Server {
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::of(&options.log_folder, &options.snapshot_folder));
         let archiver = Exchange::new(&options, &replica);
-        let (inbox, activity) = (inboxes.log, disk_activity.clone());
-        let log_parts = LogParts { folder, core, upkeep, config_store, inbox, activity, archiver: archiver.clone() };
         let (credentials, shards) = (options.credentials.clone(), options.cores.shards.len());
         let setup = Setup { credentials, id: options.server_id, shards, io: options.io, init_limit, lease };
         let health_monitor =
             HealthMonitor::new(&options.shard.core, setup, replica.condition(), disk_activity.clone(), clock::now());
-        let shared = SharedState::new(options.cores.shards.len(), replica.published_version());
-        let shared = SharedState { connections_max: options.connections_max.into(), ..shared };
-        for limit in &options.shard.core.limits {
-            shared.core.limits.set(limit.clone()).expect("the configuration has checked the number of limits");
-        }
-        shared.report_memory(memory.usage());
+        let shared = shared_state(&options, &replica, memory.usage());
+        let (inbox, activity, busy_times) = (inboxes.log, disk_activity.clone(), shared.busy_times.clone());
+        let log_parts =
+            LogParts { folder, core, upkeep, config_store, inbox, activity, archiver: archiver.clone(), busy_times };
         let mut server = Self {
             address: address.or(secure_address).expect("a server has a client port"),
             secure_address,
@@ -517,10 +535,11 @@ impl Server {
             memory,
             audit: options.audit.take(),
             archiver: archiver.clone(),
+            has_own_thread: !options.cores.replica_joins_shard,
         };
         let (replica_inbox, shard_inboxes) = (inboxes.replica, inboxes.shards);
         let parts = ExecutorParts { replica, replica_inbox, wiring, shard_inboxes, ports, port_manager_inbox };
-        let spawned = spawn_executors(options, hosting, parts, &senders, &mut server.executors);
+        let spawned = spawn_executors(options, parts, &senders, &mut server.executors);
         if let Err(error) = spawned.and_then(|()| server.spawn_archiver(archiver)) {
             senders.abort();
             // Ignore the result of `wait`: any failure that it reports is a consequence of `error`.

@@ -91,7 +91,7 @@ impl Options {
     pub fn in_folder(folder: &Path) -> Self {
         let hash_seed = process::random();
         let pipeline = pipeline::Options::default();
-        let cores = Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false };
+        let cores = Cores { shards: vec![None], replica: None, log: None, replica_joins_shard: false, are_own: false };
         let info = ServerInfo {
             about: admin::status::About::default(),
             client_port: 0,
@@ -354,6 +354,18 @@ pub struct Cores {
     pub log: Option<usize>,
     /// Whether the replica runs on the first shard's thread, because they share a core or a small quota.
     pub replica_joins_shard: bool,
+    /// Whether these cores are reserved for this server, which has no CPU quota.
+    pub are_own: bool,
+}
+
+impl Cores {
+    /// Whether the thread on `core` may poll before it sleeps, because no other thread needs that core.
+    pub fn may_poll_on(&self, core: Option<usize>) -> bool {
+        let threads = self.shards.iter().chain([&self.replica, &self.log]);
+        // With two cores, polling would leave none for the kernel and other programs.
+        let has_enough = self.are_own && !self.replica_joins_shard;
+        has_enough && core.is_some() && threads.filter(|own| **own == core).count() == 1
+    }
 }
 
 /// Options of a shard.

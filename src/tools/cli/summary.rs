@@ -223,7 +223,7 @@ mod tests {
         assert!(text.contains("\n  console     http://h:1/\n"), "{text}");
         assert!(text.contains("listens on  all interfaces, port 2181\n"), "{text}");
         assert!(text.contains("data in     /d/zoo-1, log in /l/zoo-1\n"), "{text}");
-        assert!(text.contains("cores       replica and log on 0, shards on 1 2\n"), "{text}");
+        assert!(text.contains("cores       replica on 0, log on 1, shards on 2\n"), "{text}");
         assert!(text.ends_with("reach it    zoo-server shell --server 127.0.0.1:2181\n"), "{text}");
         let secure = "10.0.0.1:6".parse().unwrap();
         let text = banner(&config, "10.0.0.1:5".parse().unwrap(), Some(secure), true, &[]);

@@ -4,9 +4,9 @@
 //! layout uses all of them. Otherwise, servers on one machine would all choose the same cores and leave the others
 //! idle. Without pinning, the layout only decides which threads exist.
 //!
-//! With more than four cores, the replica thread and the log thread each get their own core. With three or four cores,
-//! the two threads share a core, so that enough cores remain for the shards. In both cases these two threads take the
-//! first cores, and each remaining core runs a shard.
+//! From three cores on, the replica thread and the log thread each get their own core, because all writes pass them. They
+//! take the first cores, and each remaining core runs a shard. On three or four cores, they share one if the operator asks for
+//! more shards than that leaves.
 //!
 //! If a single core handles all interrupts of the log's disk, that core is moved to the front of the core list, and the
 //! log thread runs on it. This avoids a cross-core wake-up when a disk operation completes (see `os/fs/interrupts.rs`). On
@@ -49,7 +49,7 @@ declare! {
 /// Maximum number of shards. A shard's number must fit in a `u8`.
 const SHARDS_MAX: usize = 256;
 
-/// On a machine with this many cores or fewer, the replica thread shares its core by default.
+/// On a machine with this many cores or fewer, the replica thread gives its core up to a further shard.
 const SHARED_CORES_MAX: usize = 4;
 
 /// By default, each shard needs this much of the memory limit.
@@ -130,6 +130,7 @@ pub(super) fn read(
         replica: pinned(cores.replica),
         log: pinned(cores.log),
         replica_joins_shard: cores.shards.first() == Some(&cores.replica),
+        are_own: machine.is_exclusive && machine.quota.is_none(),
     };
     options.replica.shards = shards;
     options.recovery_threads = (shards + usize::from(cores.log != cores.replica)).clamp(1, 8);
@@ -226,7 +227,8 @@ impl Cores {
             )
             .key(key))
         };
-        let shared = available.len() <= SHARED_CORES_MAX;
+        let shards = settings.shards.or_else(|| settings.shard_cores.as_ref().map(Vec::len)).unwrap_or(1);
+        let shared = available.len() <= SHARED_CORES_MAX && available.len() < shards + 2;
         let is_explicit = settings.replica.is_some()
             || settings.shard_cores.is_some()
             || settings.shards.is_some_and(|shards| shards > 1);
@@ -322,7 +324,7 @@ mod tests {
 
     #[test]
     fn a_quota_sets_the_number_of_threads_and_shared_cores_are_not_pinned() {
-        for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 3), (Some(6), 4), (Some(100), 62), (None, 62)] {
+        for (quota, shards) in [(Some(1), 1), (Some(2), 1), (Some(4), 2), (Some(6), 4), (Some(100), 62), (None, 62)] {
             assert_eq!(on_shared_cores(64, quota, CoreSettings::default()), (shards, false), "{quota:?}");
         }
         assert_eq!(on_shared_cores(2, Some(8), CoreSettings::default()), (1, false));
@@ -348,8 +350,10 @@ mod tests {
         assert_eq!(moved, pinned(&[0], 0, 1), "the other core is not left idle");
         let two = lay_out(&[0, 1], CoreSettings { shards: Some(2), ..Default::default() });
         assert_eq!(two.shards, [0, 1], "the first shard shares the replica's core");
-        assert_eq!(cores(3), pinned(&[1, 2], 0, 0));
-        assert_eq!(cores(4), pinned(&[1, 2, 3], 0, 0));
+        assert_eq!(cores(3), pinned(&[2], 0, 1));
+        assert_eq!(cores(4), pinned(&[2, 3], 0, 1));
+        let three = lay_out(&[0, 1, 2, 3], CoreSettings { shards: Some(3), ..Default::default() });
+        assert_eq!(three, pinned(&[1, 2, 3], 0, 0), "each shard has a core");
         assert_eq!(cores(5), pinned(&[2, 3, 4], 0, 1));
         assert_eq!(cores(32), pinned(&Vec::from_iter(2..32), 0, 1));
         assert_eq!(cores(300), pinned(&Vec::from_iter(2..SHARDS_MAX + 2), 0, 1));
@@ -364,7 +368,7 @@ mod tests {
             |n: usize, disk| Cores::lay_out(&(0..n).collect::<Vec<_>>(), Some(disk), &CoreSettings::default()).unwrap();
         assert_eq!(cores(1, 0), pinned(&[0], 0, 0));
         assert_eq!(cores(2, 1), pinned(&[0], 0, 1));
-        assert_eq!(cores(4, 2), pinned(&[0, 1, 3], 2, 2));
+        assert_eq!(cores(4, 2), pinned(&[1, 3], 0, 2));
         assert_eq!(cores(6, 3), pinned(&[1, 2, 4, 5], 0, 3));
         assert_eq!(cores(2, 7), pinned(&[1], 1, 0), "unavailable disk core");
         let set = CoreSettings { shards: Some(2), replica: Some(0), log: Some(1), ..Default::default() };

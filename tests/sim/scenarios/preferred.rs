@@ -45,7 +45,8 @@ fn a_preferred_leader_takes_over_and_stays_and_no_connection_closes() {
 
 #[test]
 fn the_second_choice_takes_over_while_the_first_is_down_and_then_stays() {
-    play(with_lists([&[0, 1]; 3]), |world| {
+    // The first writes must end early. Every follower has to agree, so the leader must have dropped the dead one by then.
+    play(Plan { think: 200_000, ..with_lists([&[0, 1]; 3]) }, |world| {
         assert_eq!(world.leader(), Some(2));
         world.down(&[0]);
         world.seconds_until_leads(1, 35);

@@ -57,7 +57,7 @@ def test_threads_of_this_step(new_server, monkeypatch):
 
 
 @pytest.mark.seccomp
-@pytest.mark.parametrize("cores, shards", [(1, 1), (2, 1), (3, 2), (4, 3), (5, 3), (16, 14)])
+@pytest.mark.parametrize("cores, shards", [(1, 1), (2, 1), (3, 1), (4, 2), (5, 3), (16, 14)])
 def test_threads_follow_the_cores(start_server, cores, shards):
     server = start_server(OWN_CHOICE, launch=whole_machine(cores))
     serves_and_keeps(server)

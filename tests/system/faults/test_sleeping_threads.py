@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.lib.client import OK, SESSION_MS, Client
+from tests.system.lib.client import NO_NODE, OK, SESSION_MS, Client
 from tests.system.lib.frames import Op, path_watch, set_data_body
 from tests.system.lib.servers import thread_keys
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
@@ -43,8 +43,10 @@ def clients(start_server):
 
 
 @pytest.mark.fallback
-def test_a_write_wakes_no_idle_shard_but_all_can_read_it(clients):
+@pytest.mark.parametrize("watched", [[], ["/other"]], ids=["no_watch", "other_watch"])
+def test_a_write_wakes_no_idle_shard_but_all_can_read_it(clients, watched):
     server, writer, *readers = clients
+    assert all(reader.ask(Op.EXISTS, path_watch(path, True)).err == NO_NODE for reader in readers for path in watched)
     writes, before, begin = 1200, sleeps_of_shards(server), time.monotonic()  # more than an inbox holds
     for _ in range(writes):
         assert writer.set("/a", b"").err == OK
@@ -64,6 +66,13 @@ def test_the_first_watch_of_a_shard_races_with_a_write(clients):
         assert writer.take().err == OK and (not has_seen or writer.set("/a", b"").err == OK)
         assert watcher.decode(watcher.receive(WAIT_SECONDS_MAX)) is None and watcher.events.pop().path == "/a"
         assert time.monotonic() < deadline, "the events wait for the shards' ticks"
+
+
+def test_a_further_watch_of_a_shard_races_with_a_write(clients):
+    """The replica sees each shard's watched paths, and must see a new one in time."""
+    _, writer, *watchers = clients
+    assert [watcher.ask(Op.EXISTS, path_watch("/never", True)).err for watcher in watchers] == [NO_NODE] * len(watchers)
+    test_the_first_watch_of_a_shard_races_with_a_write(clients)
 
 
 def test_no_idle_thread_counts_as_io_wait(start_server):

@@ -6,6 +6,7 @@ use crate::ids::{ServerId, SessionId, Zxid};
 use crate::latency::{Histogram, Stage};
 use crate::metrics::Latency;
 use crate::pipeline::{self, Pipeline};
+use crate::replica::Intake;
 use crate::replica::MemoryReport;
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::LOG_SPACE_EXTRA_BYTES as SESSION_RESERVE_BYTES;
@@ -90,6 +91,29 @@ fn open_session(replica: &mut Replica) -> SessionId {
         _ => None,
     });
     opened.expect("a session")
+}
+
+#[test]
+fn a_turn_takes_half_of_the_intake_in_order_but_all_before_a_tick() {
+    let replica = replica();
+    let mut intake = Intake::new(2);
+    let fill = |intake: &mut Intake| {
+        for number in 0..12 {
+            intake.push(ShardBatch { bodies: vec![number], items: vec![heartbeat(SessionId(1), at(0))] });
+        }
+    };
+    fill(&mut intake);
+    for expected in [0..6, 6..9, 9..11, 11..12] {
+        assert_eq!(intake.is_long(), expected.start < 11);
+        assert!(intake.take_portion(&replica, at(0).instant).map(|batch| batch.bodies[0]).eq(expected));
+    }
+    assert!(intake.is_empty());
+    fill(&mut intake);
+    assert_eq!(
+        intake.take_portion(&replica, replica.next_tick()).count(),
+        12,
+        "a session must not expire with a heartbeat there"
+    );
 }
 
 #[test]

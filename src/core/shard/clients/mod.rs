@@ -32,9 +32,6 @@ use crate::wire::acl::Id;
 /// A shorter write counts as this many bytes.
 pub const WRITE_BYTES_MIN: usize = 512;
 
-/// How long the shares apply after a second client has written.
-const CONTEST: Duration = Duration::from_mins(1);
-
 /// The longest time for which a limit holds back all requests of a connection.
 const DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -112,10 +109,8 @@ pub(crate) struct Clients {
     /// What closed connections still hold. The replica has their writes, so a client must not regain its share by
     /// reconnecting.
     abandoned: Vec<(Rc<Share>, usize)>,
-    /// The client that the replica has answered last.
-    last_answered: Option<Rc<Share>>,
-    /// When a second client was last seen to write, if that was recently.
-    contested_at: Option<Instant>,
+    /// Whether several clients have written to this server recently, as of the last batch or tick.
+    is_contested: bool,
     /// A copy of the server's limits, and the number of their changes.
     buckets: Vec<Arc<Bucket>>,
     changes: u64,
@@ -130,8 +125,7 @@ impl Clients {
             awaited: Vec::new(),
             passed: 0,
             abandoned: Vec::new(),
-            last_answered: None,
-            contested_at: None,
+            is_contested: false,
             buckets: Vec::new(),
             changes: 0,
             shared,
@@ -192,7 +186,7 @@ impl Clients {
 
     #[inline]
     fn has_space(&self, share: &Rc<Share>) -> bool {
-        let is_alone = self.contested_at.is_none() && !Rc::ptr_eq(share, &self.multis);
+        let is_alone = !self.is_contested && !Rc::ptr_eq(share, &self.multis);
         is_alone || share.has_space(self.window.bytes(), self.shared.shards())
     }
 
@@ -242,16 +236,19 @@ impl Clients {
 
     /// Notes that the replica has answered this client.
     #[inline]
-    pub(crate) fn note_answer(&mut self, client: &Client, now: Instant) {
-        let is_same = self.last_answered.as_ref().is_some_and(|last| Rc::ptr_eq(last, &client.share));
-        if !is_same && self.last_answered.replace(client.share.clone()).is_some() {
-            self.contested_at = Some(now);
-        }
+    pub(crate) fn note_answer(&self, client: &Client, now: Instant) {
+        self.shared.contest.note_writer(client.share.id(), now);
     }
 
-    /// Notes a write of another shard or server. Its client is unknown here, so it counts as a second one.
-    pub(crate) const fn note_foreign_write(&mut self, now: Instant) {
-        self.contested_at = Some(now);
+    /// Notes a write that came through another server. Its client is unknown here, so it counts as a second one.
+    pub(crate) fn note_foreign_write(&mut self, at: Instant) {
+        self.shared.contest.note_rival(at);
+        self.follow_contest(at);
+    }
+
+    /// Takes over what all shards know about other clients. The caller must then let the waiters try again.
+    pub(crate) fn follow_contest(&mut self, now: Instant) {
+        self.is_contested = self.shared.contest.is_running(now);
     }
 
     /// Takes over what a closing connection holds, until [`Self::release_abandoned`].
@@ -279,7 +276,7 @@ impl Clients {
             drop(share);
             self.shared.shares.forget(&key);
         }
-        self.contested_at.take_if(|at| now.since(*at) > CONTEST);
+        self.follow_contest(now);
     }
 
     /// Copies the server's limits. If they have changed, the caller must [apply](Self::apply_limits) them to all clients.

@@ -39,13 +39,6 @@ use fan_out::FanOut;
 const FLUSH_BYTES: usize = 4 << 20;
 
 impl Shard {
-    /// Whether a batch may cause output here although it has no response for this shard. Otherwise such a batch can wait
-    /// until a request finds the shard [behind](Self::is_behind).
-    #[inline]
-    pub fn needs_every_batch(&self) -> bool {
-        !self.watches.is_empty() || !self.long_reads.is_empty() || self.is_behind()
-    }
-
     pub(crate) fn publish(&mut self, published: &Published) {
         if !self.long_reads.is_empty() {
             self.shed_overdue_reads(self.clock.now());
@@ -56,8 +49,9 @@ impl Shard {
         let own = |sub_batch: &SubBatch| sub_batch.replies[usize::from(self.number)].len() as u64;
         let answers: u64 = published.sub_batches.iter().map(own).sum();
         let newest = published.sub_batches.last().map_or_else(|| self.version.zxid(), |last| last.version.zxid());
-        if newest.0.saturating_sub(self.version.zxid().0) > answers as i64 {
-            self.clients.note_foreign_write(now);
+        let of_all_shards: usize = published.sub_batches.iter().flat_map(|one| &one.replies).map(Vec::len).sum();
+        if newest.0.saturating_sub(self.version.zxid().0) > of_all_shards as i64 {
+            self.clients.note_foreign_write(published.decided);
         }
         let passed = now.since(published.decided);
         self.stats.stages.record_n(latency::Stage::Publish, passed, answers);
@@ -65,6 +59,7 @@ impl Shard {
         for sub_batch in &published.sub_batches {
             self.take_sub_batch(sub_batch, &mut fan_out, &mut unblocked, now);
         }
+        self.clients.follow_contest(now);
         self.clients.release_abandoned();
     }
 

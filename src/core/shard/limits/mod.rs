@@ -2,6 +2,7 @@
 
 pub(crate) mod back_pressure;
 pub mod connection_throttle;
+pub(crate) mod contest;
 pub(crate) mod name;
 pub(crate) mod rate;
 pub(crate) mod share;

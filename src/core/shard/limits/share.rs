@@ -2,12 +2,30 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::replica::message::ConnectionId;
 
-type ByKey = BTreeMap<Box<str>, Arc<AtomicUsize>>;
+/// A shard updates a total when its own part has changed by this much. With each write, the shards of one client would wait
+/// for each other's caches.
+const STEP_BYTES: usize = 4 << 10;
+
+/// Identifies a share on all shards. It is never used again.
+pub(crate) type ShareId = NonZeroU64;
+
+#[derive(Debug)]
+struct Total {
+    id: ShareId,
+    bytes: AtomicUsize,
+}
+
+#[derive(Debug, Default)]
+struct ByKey {
+    totals: BTreeMap<Box<str>, Arc<Total>>,
+    joins: u64,
+}
 
 /// The bytes of each share on all shards. A shard takes the lock only when a client comes or has gone.
 #[derive(Debug, Default)]
@@ -15,15 +33,18 @@ pub(crate) struct Totals(Mutex<ByKey>);
 
 impl Totals {
     pub(crate) fn join(&self, key: &str) -> Share {
-        let total = self.lock().entry(key.into()).or_default().clone();
-        Share { total, own: Cell::new(0), waiting: RefCell::default() }
+        let mut all = self.lock();
+        let id = ShareId::MIN.saturating_add(all.joins);
+        all.joins += 1;
+        let total = all.totals.entry(key.into()).or_insert_with(|| Arc::new(Total { id, bytes: AtomicUsize::new(0) }));
+        Share { total: total.clone(), own: Cell::new(0), counted: Cell::new(0), waiting: RefCell::default() }
     }
 
     /// Forgets a share, unless some shard still has it.
     pub(crate) fn forget(&self, key: &str) {
         let mut all = self.lock();
-        if all.get(key).is_some_and(|total| Arc::strong_count(total) == 1) {
-            all.remove(key);
+        if all.totals.get(key).is_some_and(|total| Arc::strong_count(total) == 1) {
+            all.totals.remove(key);
         }
     }
 
@@ -34,27 +55,38 @@ impl Totals {
 
 /// One shard's view of a share.
 pub(crate) struct Share {
-    total: Arc<AtomicUsize>,
-    /// This shard's part of `total`.
+    total: Arc<Total>,
+    /// This shard's bytes, and how many of them `total` has.
     own: Cell<usize>,
+    counted: Cell<usize>,
     /// The connections that wait for space, oldest first. Some may have closed since.
     pub(crate) waiting: RefCell<VecDeque<ConnectionId>>,
 }
 
 impl Share {
     #[inline]
+    pub(crate) fn id(&self) -> ShareId {
+        self.total.id
+    }
+
+    #[inline]
     pub(crate) fn hold(&self, bytes: usize) {
-        if bytes > 0 {
-            self.own.update(|held| held + bytes);
-            self.total.fetch_add(bytes, Relaxed);
-        }
+        self.set_own(self.own() + bytes);
     }
 
     #[inline]
     pub(crate) fn release(&self, bytes: usize) {
-        if bytes > 0 {
-            self.own.update(|held| held - bytes);
-            self.total.fetch_sub(bytes, Relaxed);
+        self.set_own(self.own() - bytes);
+    }
+
+    #[inline]
+    fn set_own(&self, own: usize) {
+        self.own.set(own);
+        let counted = self.counted.get();
+        let has_ended = own == 0 && counted > 0;
+        if has_ended || own.abs_diff(counted) >= STEP_BYTES {
+            self.total.bytes.fetch_add(own.wrapping_sub(counted), Relaxed);
+            self.counted.set(own);
         }
     }
 
@@ -66,6 +98,6 @@ impl Share {
     /// wake another: a shard that waits has writes of its own to wait for.
     #[inline]
     pub(crate) fn has_space(&self, bytes_max: usize, shards: usize) -> bool {
-        self.own() * shards < bytes_max || self.total.load(Relaxed) < bytes_max
+        self.own() * shards < bytes_max || self.total.bytes.load(Relaxed) - self.counted.get() + self.own() < bytes_max
     }
 }

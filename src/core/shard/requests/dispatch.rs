@@ -146,6 +146,7 @@ impl Shard {
         received: Instant,
         now: Instant,
     ) -> Result<Cost, Box<read::Unfinished>> {
+        self.writes_in_row = 0;
         let Connection { session, identities, dialect, output, .. } = &mut self.connections[slot];
         let memory = self.memory.read_bytes_max();
         let requester = requester(&self.options, self.keeper, memory, (slot, *session, identities, dialect));
@@ -219,6 +220,7 @@ impl Shard {
         let (RequestHeader { xid, op }, path_len) =
             (header, connection.queue.keep_path(first_path_bytes(header.op, body)));
         connection.queue.push(Queued::Write { xid, op, len, path_len, weight, started: now, received });
+        self.writes_in_row = self.writes_in_row.saturating_add(1);
         let start = self.outgoing.bodies.len();
         self.outgoing.bodies.extend_from_slice(body);
         self.outgoing.items.push(ShardItem::Write(Write {

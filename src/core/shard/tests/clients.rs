@@ -67,6 +67,41 @@ fn a_client_that_is_alone_has_no_share() {
 }
 
 #[test]
+fn a_client_is_not_its_own_rival_on_another_shard() {
+    let options = Options { share_bytes: SHARE * WRITE_BYTES_MIN, ..Options::default() };
+    let mut rigs = Rig::shards(2, &[1, 2], &options);
+    for rig in &mut rigs {
+        rig.time.now.update(|now| now + Duration::from_secs(61));
+        rig.grant_lease();
+        rig.shard.clients.tick(rig.time.now(), |_| true);
+    }
+    // Commits a write of `client` on the second shard. Returns how many writes the first shard then admits of client 1.
+    let mut admitted_after = |client: usize, zxid| {
+        rigs[1].write(client, 1);
+        let reply = Reply { connection: rigs[1].clients[client].0, changes_before: 0, kind: ReplyKind::Answer(0..20) };
+        for rig in rigs.iter_mut().rev() {
+            let header = TxnHeader {
+                session: SessionId(zxid),
+                cxid: 0,
+                zxid: Zxid(zxid),
+                time: WallTime(0),
+                op: OpCode::CREATE_SESSION,
+            };
+            rig.tree.apply(&header, &Txn::CreateSession { timeout_ms: 1000 }, &mut Vec::new());
+            let replies = vec![Vec::new(), vec![reply.clone()]];
+            let sub_batch =
+                SubBatch { version: rig.tree.create_version(), changes: Vec::new(), replies, frames: vec![0; 20] };
+            let published = Published { sub_batches: vec![sub_batch], decided: rig.time.now() };
+            rig.turn(|shard| shard.handle(ToShard::Published(Arc::new(published))));
+        }
+        rigs[0].write(1, 20);
+        rigs[0].forwarded().len()
+    };
+    assert_eq!(admitted_after(1, 1), 20);
+    assert_eq!(admitted_after(0, 2), 0, "a second client has written");
+}
+
+#[test]
 fn a_client_regains_nothing_by_closing_a_connection() {
     let mut rig = rig();
     rig.write(0, 1 + SHARE);

@@ -25,6 +25,7 @@
 //! | [`poller`] | epoll over plain sockets, for the reactor and the load generator |
 //! | `run_queue` | runs the tasks where glommio cannot start |
 //! | `bell` | lets another thread wake an executor without glommio's cross-thread wakers |
+//! | [`spin`] | lets a busy thread poll for a moment before it sleeps |
 //! | [`inbox`] | a bounded queue between threads, with one wake-up per batch |
 //! | [`workers`] | blocking or expensive calls on helper threads |
 //! | `open_sockets` | the sockets to shut down if an executor panics |
@@ -37,6 +38,7 @@ pub mod poller;
 pub(super) mod reactor;
 mod run_queue;
 mod selftest;
+pub mod spin;
 pub mod workers;
 
 use std::cell::{Cell, RefCell};
@@ -80,6 +82,8 @@ pub struct Options {
     /// The time slice that the executor's thread requests from the kernel's scheduler ([`limits::request_time_slice`]).
     /// On a contended core, a thread with a shorter slice runs sooner after a wake-up.
     pub time_slice: Duration,
+    /// Whether the thread has its core to itself, and so [may poll](spin) before it sleeps.
+    pub may_poll: bool,
     /// A callback that runs if the executor's thread panics.
     pub alarm: Option<Alarm>,
     /// Whether the executor is reused. If set, [`JoinHandle::join`] leaves the executor and its thread idle in a pool.
@@ -144,6 +148,7 @@ impl Default for Options {
         Self {
             io: Choice::Auto,
             tick: Duration::from_millis(50),
+            may_poll: false,
             alarm: None,
             is_pooled: false,
             time_slice: Duration::from_micros(300),
@@ -195,7 +200,7 @@ where
     M: FnOnce() -> F + Send + 'static,
     F: Future<Output = ()> + 'static,
 {
-    let Options { io, tick, time_slice, alarm, is_pooled } = options;
+    let Options { io, tick, time_slice, may_poll, alarm, is_pooled } = options;
     let (reactor, (worker, jobs)) = io.start(|backend| {
         let name = name.to_owned();
         let settings = Settings { backend, name, core, tick, time_slice };
@@ -203,7 +208,7 @@ where
         let idle = is_pooled.then(|| take_from_pool(&settings)).flatten();
         Ok((reactor, idle.map_or_else(|| Worker::start(settings), Ok)?))
     })?;
-    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(reactor, make))) };
+    let job = Job { alarm, make: Box::new(move || Box::pin(run_job(reactor, may_poll, make))) };
     // Ignore a failed send. If the executor's thread has panicked, `join` reports the panic.
     let _ = jobs.send(job);
     Ok(JoinHandle { worker, jobs: is_pooled.then_some(jobs) })
@@ -318,7 +323,8 @@ pub fn is_probing() -> bool {
 }
 
 /// Runs the future that `make` returns, then drops all tasks that remain on the executor.
-async fn run_job<F: Future<Output = ()>>(reactor: Reactor, make: impl FnOnce() -> F) {
+async fn run_job<F: Future<Output = ()>>(reactor: Reactor, may_poll: bool, make: impl FnOnce() -> F) {
+    spin::allow(may_poll);
     let driver = spawn_raw(drive_reactor(Local::install(reactor.install())));
     noting_runs(pin!(make())).await;
     // Stop the reactor first. It would not notice that a canceled task wakes this one, and could block the thread.

@@ -105,6 +105,7 @@ use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, reserve, writ
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::os::executor::bell::Bell;
 use crate::os::executor::inbox::Doorbell;
+use crate::os::executor::spin;
 use crate::os::fs::{folder_sync, owner};
 
 /// The test file that is written, read back and removed at startup.
@@ -747,7 +748,12 @@ impl Disk for DataDisk {
             if rung || done.len() > before || !block {
                 return Ok(());
             }
-            self.queue.sleep(&self.bell, None).map_err(|error| disk_error("wait", ".", 0, &error))?;
+            let wait = spin::Wait::begin();
+            // An operation may need a worker of the kernel on this very core.
+            let is_rung = self.is_idle() && wait.poll(None, || Ok::<_, DiskError>(self.bell.is_signaled()))?;
+            if !is_rung {
+                self.queue.sleep(&self.bell, None).map_err(|error| disk_error("wait", ".", 0, &error))?;
+            }
         }
     }
 }

@@ -132,6 +132,16 @@ fn scheduling() -> Option<libc::sched_attr> {
     }
 }
 
+/// How often the kernel has taken the core from this thread for another one. `None` if the system does not tell.
+pub(in crate::os) fn preemptions() -> Option<u64> {
+    seccomp::check(Feature::Polling).ok()?;
+    // SAFETY: an all-zero rusage is valid, and the call writes only to that struct.
+    unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        (libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage) == 0).then_some(usage.ru_nivcsw.cast_unsigned())
+    }
+}
+
 /// Pins this thread to `core` if the system allows it. Only the first failure in the process is logged.
 pub(in crate::os) fn pin(core: usize) {
     static LOGGED: Once = Once::new();

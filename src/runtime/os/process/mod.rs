@@ -60,7 +60,16 @@ pub fn random_bytes<const N: usize>() -> [u8; N] {
 
 /// The processor time that this process has used so far, all its threads together. Zero if the clock is denied.
 pub fn cpu_time() -> Duration {
-    let time = clock_gettime_dynamic(DynamicClockId::Known(ClockId::ProcessCPUTime));
+    read_clock(ClockId::ProcessCPUTime)
+}
+
+/// Like [`cpu_time`], for this thread alone.
+pub fn thread_cpu_time() -> Duration {
+    read_clock(ClockId::ThreadCPUTime)
+}
+
+fn read_clock(clock: ClockId) -> Duration {
+    let time = clock_gettime_dynamic(DynamicClockId::Known(clock));
     time.ok().and_then(|time| time.try_into().ok()).unwrap_or_default()
 }
 

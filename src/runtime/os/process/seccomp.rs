@@ -21,13 +21,14 @@ pub(in crate::os) enum Feature {
     Pinning,
     TimeSlice,
     Priority,
+    Polling,
 }
 
 /// The number of a system call and its first two arguments. The other arguments are zero.
 type Call = (c_long, c_long, c_long);
 
 impl Feature {
-    const ALL: [Self; 4] = [Self::Uring, Self::Pinning, Self::TimeSlice, Self::Priority];
+    const ALL: [Self; 5] = [Self::Uring, Self::Pinning, Self::TimeSlice, Self::Priority, Self::Polling];
 
     /// Each call either fails because of its arguments, or changes only the calling process.
     const fn calls(self) -> &'static [Call] {
@@ -41,6 +42,7 @@ impl Feature {
             Self::Pinning => &[(libc::SYS_sched_setaffinity, 0, 0)],
             Self::TimeSlice => &[(libc::SYS_sched_getattr, 0, 0), (libc::SYS_sched_setattr, 0, 0)],
             Self::Priority => &[(libc::SYS_getpriority, 0, 0), (libc::SYS_setpriority, 0, 0)],
+            Self::Polling => &[(libc::SYS_getrusage, 0, 0)],
         }
     }
 }

@@ -11,6 +11,7 @@ use zoo_core::shard::{ClientName, Limits, Shard, Traffic};
 
 use super::console::send;
 use super::{Inspector, Unavailable};
+use crate::monitor::busy::BusyTime;
 use crate::os::{clock, process};
 use crate::server::messages::ToReplicaInbox;
 use crate::server::shard::ToShardInbox;
@@ -22,6 +23,11 @@ impl Inspector {
     /// If a shard cannot be asked.
     pub async fn traffic(&self, span: Duration) -> Result<Vec<Traffic>, Unavailable> {
         self.on_shards(move |shard| shard.traffic(span)).await
+    }
+
+    /// How long each thread has worked. The shares cover the last `span` of time.
+    pub fn busy_times(&self, span: Duration) -> Vec<BusyTime> {
+        self.shared.busy_times.report(span)
     }
 
     /// Whether the client is connected, or was seen in the last minute.

@@ -15,8 +15,9 @@ use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
 use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::metrics::Counter;
-use zoo_core::replica::message::{ServingState, ToShard};
-use zoo_core::replica::{Event, MemoryReport, Now, Replica, SessionEnd};
+use zoo_core::outlook::Outlook;
+use zoo_core::replica::message::{ServingState, ShardBatch, ToShard};
+use zoo_core::replica::{Event, Intake, MemoryReport, Now, PORTION_MIN, Replica, SessionEnd};
 use zoo_core::storage::engine::{Command, Report};
 use zoo_core::time::Instant;
 
@@ -28,16 +29,18 @@ use super::messages::{LogCommand, LogMessage, SessionEndReply, ToReplicaInbox};
 use super::options::PeerOptions;
 use super::peers::Peers;
 use super::shard::{SharedState, ToShardInbox};
+use crate::monitor::busy::Thread;
 use crate::monitor::disk_monitor::{DiskActivity, HangDetector};
 use crate::monitor::meters::{Meters, Recovery, Stopwatch};
 use crate::os::clock;
 use crate::os::executor::inbox::{Receiver, Sender};
+use crate::os::executor::spin;
 use crate::os::executor::{RunBudget, timeout, yield_now};
 use crate::os::net::listener::Listener;
 use crate::os::process::allocator;
 use crate::os::process::memory::Memory;
 
-/// Maximum number of messages taken from the inbox at a time. They all join one group commit.
+/// Maximum number of messages taken from the inbox at a time.
 const INBOX_BATCH_MAX: usize = 1024;
 
 /// The pause between two steps that free old versions of the tree. Requests get most of the time.
@@ -65,6 +68,8 @@ pub(super) struct Wiring {
     /// The queue of the audit log, if it is enabled.
     pub(super) audit: Option<Arc<audit::Queue>>,
     pub(super) archiver: Option<Arc<Exchange>>,
+    /// Whether the replica has a thread to itself. Otherwise it cannot work while the shard answers.
+    pub(super) has_own_thread: bool,
 }
 
 /// Extra options, listeners and channels for the replica's event loop. Only an ensemble member needs them.
@@ -87,18 +92,21 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         if event_loop.wait(&mut inbox, &mut messages).await.is_break() {
             break LogCommand::Core(Command::Close);
         }
-        let now = Now { instant: clock::now(), wall: clock::wall() };
-        event_loop.woken = now.instant;
-        if let Some(pause) = event_loop.disk_activity.pauses.measure(now.instant) {
-            event_loop.replica.note_pause(now, pause);
-        }
-        event_loop.output.audit(|audit| audit.begin_turn(now));
+        let mut now = event_loop.begin_turn();
         if messages.drain(..).try_for_each(|message| event_loop.receive(now, message)).is_break() {
             // The log has failed, or a crash was requested. Stop at once, without acknowledging pending writes.
             break LogCommand::Crash;
         }
         for event in event_loop.output.peers.as_ref().map(Peers::drain).unwrap_or_default() {
             event_loop.replica.handle(now, event);
+        }
+        if event_loop.intake.is_long() {
+            event_loop.end_turn().await;
+            event_loop.finish_turn();
+            now = event_loop.begin_turn();
+        }
+        for batch in event_loop.intake.take_portion(&event_loop.replica, now.instant) {
+            take_batch(&mut event_loop.replica, &mut event_loop.output, now, batch);
         }
         event_loop.tick_replica(now);
         event_loop.check_resources(now);
@@ -115,9 +123,16 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
     }
 }
 
+fn take_batch(replica: &mut Replica, output: &mut Output, now: Now, batch: ShardBatch) {
+    output.audit(|audit| audit.received(&batch));
+    replica.handle(now, Event::Shard(batch));
+}
+
 /// The state of the event loop.
 struct EventLoop {
     replica: Replica,
+    intake: Intake,
+    has_own_thread: bool,
     output: Output,
     disk_activity: Arc<DiskActivity>,
     archiver: Option<Arc<Exchange>>,
@@ -163,10 +178,13 @@ impl EventLoop {
             client_ports,
             shared: wiring.shared,
             lease: Instant(0),
+            has_crowd: false,
         };
         Self {
             published: (replica.serving_state(), started),
             replica,
+            intake: Intake::new(if wiring.has_own_thread { PORTION_MIN } else { usize::MAX }),
+            has_own_thread: wiring.has_own_thread,
             output,
             disk_activity: wiring.disk_activity,
             archiver: wiring.archiver,
@@ -181,16 +199,46 @@ impl EventLoop {
         }
     }
 
+    fn begin_turn(&mut self) -> Now {
+        let now = Now { instant: clock::now(), wall: clock::wall() };
+        self.woken = now.instant;
+        if let Some(pause) = self.disk_activity.pauses.measure(now.instant) {
+            self.replica.note_pause(now, pause);
+        }
+        self.output.audit(|audit| audit.begin_turn(now));
+        now
+    }
+
+    /// Measures the turn that has ended, and returns the time.
+    fn finish_turn(&mut self) -> Instant {
+        let peers = self.output.peers.as_ref();
+        let done = clock::now();
+        self.output.meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
+        done
+    }
+
+    fn outlook(&self) -> Outlook {
+        if self.output.has_crowd {
+            Outlook::URGENT_CROWD
+        } else if self.replica.awaits_commit() {
+            Outlook::Commit
+        } else {
+            Outlook::Request
+        }
+    }
+
     /// Waits for messages, an event from another server or the next timer. Returns `Break` if the inbox is closed.
     async fn wait(
         &mut self,
         inbox: &mut Receiver<ToReplicaInbox>,
         messages: &mut Vec<ToReplicaInbox>,
     ) -> ControlFlow<()> {
+        let done = self.finish_turn();
+        if self.has_own_thread {
+            spin::expect(self.outlook());
+        }
         let peers = self.output.peers.as_ref();
         let due = self.next_reclaim.into_iter().fold(self.replica.next_tick(), Instant::min);
-        let done = clock::now();
-        self.output.meters.end_turn(&self.replica, |link| peers?.send_queue(link), self.woken, done);
         // Yield periodically. Otherwise, steady work from the log thread or a shard would let this task starve other
         // tasks.
         let has_yielded = self.run_budget.charge(done.since(self.woken)).await;
@@ -198,7 +246,7 @@ impl EventLoop {
         let arrived = poll_fn(|cx| {
             let has_events = peers.is_some_and(|peers| peers.poll_ready(cx).is_ready());
             match inbox.poll_recv_many(cx, messages, INBOX_BATCH_MAX) {
-                Poll::Pending if has_events => Poll::Ready(Ok(0)),
+                Poll::Pending if has_events || !self.intake.is_empty() => Poll::Ready(Ok(0)),
                 arrived => {
                     has_waited |= arrived.is_pending();
                     arrived
@@ -218,11 +266,11 @@ impl EventLoop {
 
     /// Passes a message to the replica. Returns `ControlFlow::Break` if the server must stop at once.
     fn receive(&mut self, now: Now, message: ToReplicaInbox) -> ControlFlow<()> {
+        if !matches!(message, ToReplicaInbox::Shard(_) | ToReplicaInbox::Log(_)) {
+            self.intake.take_all().for_each(|batch| take_batch(&mut self.replica, &mut self.output, now, batch));
+        }
         match message {
-            ToReplicaInbox::Shard(batch) => {
-                self.output.audit(|audit| audit.received(&batch));
-                self.replica.handle(now, Event::Shard(batch));
-            }
+            ToReplicaInbox::Shard(batch) => self.intake.push(batch),
             ToReplicaInbox::Query(query) => self.output.queries.start(query),
             ToReplicaInbox::QueryPart(query, part) => self.output.add_query_part(&mut self.replica, now, query, *part),
             ToReplicaInbox::EndSession(end, reply) => self.session_ends.push((end, reply)),
@@ -272,6 +320,7 @@ impl EventLoop {
         }
         self.next_log_tick = now.instant + self.log_tick;
         allocator::release_if_due();
+        self.output.shared.busy_times.note(Thread::Replica, now.instant);
         if self.hangs.check(&self.disk_activity, now.instant) {
             self.count_stall(now.instant);
         }

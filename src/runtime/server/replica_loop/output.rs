@@ -3,6 +3,7 @@
 use std::sync::{Arc, PoisonError};
 
 use zoo_core::ids::ServerId;
+use zoo_core::outlook::CROWD_MIN;
 use zoo_core::pipeline::CONFIG_PATH;
 use zoo_core::quorum::{Configurations, HostPort, Membership};
 use zoo_core::replica::message::{QueryKind, ServingState, ToShard};
@@ -41,6 +42,8 @@ pub(super) struct Output {
     pub(super) shared: Arc<SharedState>,
     /// The end of the lease last granted to the shards. They may answer reads and pings until this time.
     pub(super) lease: Instant,
+    /// Whether the last published batch was for a crowd.
+    pub(super) has_crowd: bool,
 }
 
 /// This server's client addresses in the committed configuration.
@@ -101,9 +104,11 @@ impl Output {
                 Action::Free(tree) => drop(self.log.send(LogCommand::Free(tree)).await),
                 Action::ToShard(shard, mut message) => {
                     self.prepare_for_shard(shard, &mut message);
-                    if matches!(&message, ToShard::Published(published) if !published.answers(shard)) {
-                        let _ = self.shards[shard].send_without_waking(ToShardInbox::Replica(message)).await;
-                        self.idle_shards.add(shard);
+                    if let ToShard::Published(published) = &message
+                        && !published.answers(shard)
+                    {
+                        let _ = self.shards[shard].send_without_waking(ToShardInbox::Replica(message.clone())).await;
+                        self.idle_shards.add(shard, self.shared.core.must_wake(shard, published));
                     } else {
                         let _ = self.shards[shard].send(ToShardInbox::Replica(message)).await;
                     }
@@ -120,7 +125,7 @@ impl Output {
             let _ = self.shards[shard].send(message).await;
         }
         // No client waits for a response from these shards, so wake them last.
-        self.idle_shards.take_due(&self.shared.needs_every_batch).for_each(|shard| self.shards[shard].wake());
+        self.idle_shards.take_due().for_each(|shard| self.shards[shard].wake());
     }
 
     /// Does the work that is needed before a message is sent to a shard. For a new version of the tree, it announces
@@ -133,6 +138,7 @@ impl Output {
                 }
                 if shard + 1 == self.shards.len() {
                     self.meters.published(published);
+                    self.has_crowd = published.request_count() >= CROWD_MIN;
                     self.audit(|audit| audit.published(published));
                 }
             }

@@ -31,6 +31,7 @@ use bytes::Bytes;
 use futures_lite::future::FutureExt;
 use tokio::sync::oneshot;
 use zoo_core::metrics::{Counter, Metrics, SharedCounters};
+use zoo_core::outlook::Outlook;
 use zoo_core::pipeline::auth;
 use zoo_core::quorum::Membership;
 use zoo_core::replica::message::{CloseReason, ServingState, ToShard};
@@ -42,13 +43,15 @@ use zoo_core::wire::acl::Id;
 use crate::admin::FourLetterCommand;
 use crate::admin::health::{Health, LimitStatus, State as HealthState, Warning};
 use crate::admin::status::TRACE_MASK_DEFAULT;
+use crate::monitor::busy::{BusyTimes, Thread};
 use crate::monitor::command_waiters::CommandWaiters;
 use crate::monitor::query::{Query, QueryResult};
+use crate::monitor::watch_list::PathCount;
 use crate::monitor::{ListQuery, ListResult, Sight, StatusReports, top};
 use crate::os::clock;
 use crate::os::executor::inbox::{Receiver, Sender};
 use crate::os::executor::workers::Workers;
-use crate::os::executor::{sleep, spawn_local, yield_now};
+use crate::os::executor::{sleep, spawn_local, spin, yield_now};
 use crate::os::net::listener::Accepted;
 use crate::os::net::socket::set_lease;
 use crate::os::process::allocator;
@@ -98,9 +101,8 @@ pub(super) enum ToShardInbox {
 pub(super) struct SharedState {
     /// The number of open connections of each shard.
     pub(super) by_shard: Vec<AtomicU64>,
-    /// Each shard's [`Shard::needs_every_batch`]. A shard sets it and then drains its inbox, while the replica sends a
-    /// batch and then reads it. So the shard finds the batch, or is woken.
-    pub(super) needs_every_batch: Vec<AtomicBool>,
+    /// How long each thread has worked.
+    pub(super) busy_times: Arc<BusyTimes>,
     /// `maxCnxns`. 0 means no limit.
     pub(super) connections_max: u64,
     /// The number of connections at which a client was rejected for lack of files, unless one was accepted since.
@@ -121,6 +123,7 @@ pub(super) struct SharedState {
     pub(super) core: Arc<Shared>,
     /// The memory of listings.
     pub(super) listings: Arc<Listings>,
+    pub(super) watched_paths: Arc<PathCount>,
     /// The open client ports.
     pub(super) ports: Mutex<Vec<(SocketAddr, PortKind)>>,
     /// The progress of the server's threads, which health checks read.
@@ -139,7 +142,6 @@ impl SharedState {
         Self {
             core: Arc::new(Shared::new(shards, version.zxid())),
             by_shard: (0..shards).map(|_| AtomicU64::new(0)).collect(),
-            needs_every_batch: (0..shards).map(|_| AtomicBool::new(false)).collect(),
             trace_mask: AtomicI64::new(TRACE_MASK_DEFAULT),
             files_full_at: AtomicU64::new(u64::MAX),
             ..Self::default()
@@ -220,6 +222,8 @@ struct Host {
     inbox: RefCell<Receiver<ToShardInbox>>,
     /// Helper threads return their results through this.
     own_inbox: Sender<ToShardInbox>,
+    /// Whether the replica runs on another thread.
+    has_own_thread: bool,
     is_stopping: Cell<bool>,
     /// The tasks that wait for the stop, for a batch for the replica, for deferred work, and for a limited client.
     main: Sleeper,
@@ -277,6 +281,7 @@ pub(super) async fn run(
     start: (ServingState, Version),
     (own_inbox, inbox): (Sender<ToShardInbox>, Receiver<ToShardInbox>),
     to_replica: Sender<ToReplicaInbox>,
+    has_own_thread: bool,
 ) {
     let leased = Arc::clone(&shared.core);
     set_lease(Box::new(move |now| leased.lease.poll(now)));
@@ -287,6 +292,7 @@ pub(super) async fn run(
         shared,
         inbox: RefCell::new(inbox),
         own_inbox,
+        has_own_thread,
         is_stopping: Cell::new(false),
         main: Sleeper::default(),
         sender: Sleeper::default(),
@@ -325,23 +331,25 @@ impl Host {
             if shard.wants_inbox() {
                 self.drain_inbox(shard);
                 shard.inbox_drained();
-            } else if self.begins_to_need_batches(shard) {
-                self.drain_inbox(shard);
+            } else if shard.widens_attention() && self.drain_inbox(shard) {
                 shard.end_turn();
             } else {
                 break;
             }
         }
         // The sender runs after the connections that are ready now, so their requests join the same batch.
-        self.sender.wake_if(shard.has_outgoing() || !self.queries.borrow().is_empty());
+        self.sender.wake_if(self.has_unsent(shard));
         self.worker.wake_if(shard.has_deferred());
         self.pacer.wake_if(shard.is_pacing());
+        spin::expect(match shard.outlook() {
+            // This thread may also have the sockets of other servers.
+            Outlook::Crowd { .. } if !self.has_own_thread => Outlook::URGENT_CROWD,
+            outlook => outlook,
+        });
     }
 
-    /// Updates [`SharedState::needs_every_batch`], and returns whether that has set it.
-    fn begins_to_need_batches(&self, shard: &Shard) -> bool {
-        let (told, needs) = (&self.shared.needs_every_batch[usize::from(self.number)], shard.needs_every_batch());
-        told.load(Ordering::Relaxed) != needs && !told.swap(needs, Ordering::SeqCst)
+    fn has_unsent(&self, shard: &Shard) -> bool {
+        shard.has_outgoing() || !self.queries.borrow().is_empty()
     }
 
     async fn receive_loop(self: &Rc<Self>) {
@@ -351,13 +359,14 @@ impl Host {
         }
     }
 
-    /// Handles all messages that are in the inbox now.
-    fn drain_inbox(self: &Rc<Self>, shard: &mut Shard) {
+    /// Handles all messages that are in the inbox now. Returns whether there were any.
+    fn drain_inbox(self: &Rc<Self>, shard: &mut Shard) -> bool {
         let (mut inbox, mut messages) = (self.inbox.borrow_mut(), Vec::new());
         let len = inbox.len();
         if len > 0 && inbox.try_recv_many(&mut messages, len).is_ok() {
             messages.into_iter().for_each(|message| self.handle(shard, message));
         }
+        len > 0
     }
 
     fn handle(self: &Rc<Self>, shard: &mut Shard, message: ToShardInbox) {
@@ -372,9 +381,7 @@ impl Host {
                 self.clone().adopt(shard, accepted, PortKind::Plain, identities);
             }
             ToShardInbox::Query(query) => self.clone().answer_query(shard, query),
-            ToShardInbox::QueryResult(query, result) => {
-                self.answer_command(shard, query.ticket, Some(result));
-            }
+            ToShardInbox::QueryResult(query, result) => self.take_query_result(shard, query, result),
             ToShardInbox::Replica(message) => {
                 self.is_stopping.update(|is_stopping| is_stopping || matches!(message, ToShard::Stop));
                 self.main.wake_if(self.is_stopping.get());
@@ -395,7 +402,7 @@ impl Host {
     /// Sends batches and queries to the replica until that has stopped. Waits while its inbox is full.
     async fn send_loop(self: Rc<Self>, to_replica: Sender<ToReplicaInbox>) {
         loop {
-            self.sender.until(|| self.shard.borrow().has_outgoing() || !self.queries.borrow().is_empty()).await;
+            self.sender.until(|| self.has_unsent(&self.shard.borrow())).await;
             let batch = Some(self.turn(Shard::take_outgoing)).filter(|batch| !batch.is_empty());
             for message in batch.map(ToReplicaInbox::Shard).into_iter().chain(self.queries.take()) {
                 if to_replica.send(message).await.is_err() {
@@ -425,7 +432,9 @@ impl Host {
     async fn tick_loop(self: Rc<Self>) {
         while !self.is_stopping.get() {
             sleep(self.options.core.tick_period()).await;
-            self.shared.health_monitor.note_shard(self.number, clock::now());
+            let now = clock::now();
+            self.shared.health_monitor.note_shard(self.number, now);
+            self.shared.busy_times.note(Thread::Shard(self.number), now);
             // The batches that have not woken this shard keep old versions alive.
             self.turn(|shard| self.drain_inbox(shard));
             self.turn(Shard::tick);

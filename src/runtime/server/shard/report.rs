@@ -136,12 +136,11 @@ impl Host {
     /// Sends this shard's part of a query's answer to the replica.
     pub(super) fn answer_query(self: Rc<Self>, shard: &mut Shard, query: Query) {
         let mut lists = ShardLists::new(self.shared.listings.begin());
-        if query.kind == QueryKind::WatchCounts {
+        if matches!(query.kind, QueryKind::WatchCounts | QueryKind::WatchHashes) {
             lists.counted.read_counters(shard.watches());
         }
         match query.kind {
-            QueryKind::WatchCounts if shard.is_alone() => self.send_part(shard, query, Ok(lists)),
-            QueryKind::Watches | QueryKind::WatchCounts => shard.defer(
+            QueryKind::Watches | QueryKind::WatchHashes => shard.defer(
                 Ok(lists),
                 move |shard, lists| list_some_watches(shard, query.kind, lists),
                 move |shard, lists| self.send_part(shard, query, lists),
@@ -172,8 +171,18 @@ impl Host {
         self.queries.borrow_mut().push_back(ToReplicaInbox::QueryPart(query, Box::new(part)));
     }
 
+    /// Answers the command, or asks again for the paths if the shards' counters are not enough.
+    pub(super) fn take_query_result(&self, shard: &mut Shard, query: Query, mut result: Box<QueryResult>) {
+        let counts = result.shards.iter_mut().flat_map(|part| &mut part.lists).map(|lists| &mut lists.counted);
+        if query.kind == QueryKind::WatchCounts && !self.shared.watched_paths.try_complete(counts.collect()) {
+            self.queries.borrow_mut().push_back(ToReplicaInbox::Query(Query { kind: QueryKind::WatchHashes, ..query }));
+        } else {
+            self.answer_command(shard, query.ticket, Some(result));
+        }
+    }
+
     /// Builds the output of a four-letter command or an HTTP query, once all its data has been gathered.
-    pub(super) fn answer_command(&self, shard: &mut Shard, ticket: u32, query_result: Option<Box<QueryResult>>) {
+    fn answer_command(&self, shard: &mut Shard, ticket: u32, query_result: Option<Box<QueryResult>>) {
         if let Some((command, reply)) = self.waiters.borrow_mut().end_inspection(ticket) {
             // Ignore a failed send: it only means that the query has timed out.
             let _ = reply.send(self.status_reports(shard, command, query_result));
@@ -233,6 +242,7 @@ impl Host {
             reader: Vec::new(),
             since: shard.role_since(),
             listings: self.shared.listings.clone(),
+            watched_paths: self.shared.watched_paths.clone(),
             query_result,
             info: self.options.info.clone(),
             fatal_seconds: self.shared.health_monitor.fatal_seconds(),
@@ -304,7 +314,7 @@ fn list_some_watches(shard: &Shard, kind: QueryKind, result: &mut Result<ShardLi
     let Ok(lists) = result else { return false };
     let session_of = |watcher: Watcher| Some(shard.connections().get(watcher.0)?.session);
     let has_more = match kind {
-        QueryKind::WatchCounts => lists.counted.add_slice(shard.watches(), |path| shard.version().hash(path)),
+        QueryKind::WatchHashes => lists.counted.add_slice(shard.watches(), |path| shard.version().hash(path)),
         _ => lists.watched.add_slice(shard.watches(), session_of),
     };
     if let Err(error) = lists.reservation.resize(lists.watched.bytes() + lists.counted.bytes()) {

@@ -119,7 +119,7 @@ fn the_declared_defaults_are_those_of_the_modules() {
         server.shard.whitelist.allows(FourLetterCommand::Srvr)
             && !server.shard.whitelist.allows(FourLetterCommand::Stat)
     );
-    assert_eq!((server.cores.shards, server.cores.replica), (vec![Some(1), Some(2), Some(3)], Some(0)));
+    assert_eq!((server.cores.shards, server.cores.replica), (vec![Some(2), Some(3)], Some(0)));
     assert_eq!(server.shard.info.about.conf.listen_backlog, -1);
 }
 

@@ -39,8 +39,9 @@ pub(super) trait Driver: Send {
     /// Wakes the task when a write that has found no space may succeed.
     fn wake_writer(&mut self, key: usize, waker: &Waker);
 
-    /// Waits for events, and wakes their tasks. Does not sleep if `deadline` has passed.
-    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()>;
+    /// Waits for events, and wakes their tasks. Does not sleep if `deadline` has passed. Returns false only if it has woken
+    /// no task.
+    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<bool>;
 
     /// Wakes the tasks of all sockets that were ready at the last wait, if that has left some for the next.
     fn catch_up(&mut self) -> io::Result<()> {

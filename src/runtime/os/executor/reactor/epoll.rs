@@ -90,7 +90,7 @@ impl Driver for Epoll {
         self.sockets[key].writer = Some(waker.clone());
     }
 
-    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
         self.poller.reserve(self.sockets.len());
         let count = self.poller.wait_until(deadline)?;
         for event in (0..count).map(|at| self.poller.ready(at)) {
@@ -103,7 +103,7 @@ impl Driver for Epoll {
                 wake(&mut socket.writer);
             }
         }
-        Ok(())
+        Ok(count > 0)
     }
 
     #[cfg(test)]

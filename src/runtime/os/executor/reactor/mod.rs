@@ -36,6 +36,7 @@ use socket2::{Domain, Protocol, SockRef, Type};
 
 use crate::os::executor::backend::{Backend, Choice};
 use crate::os::executor::bell::Bell;
+use crate::os::executor::spin;
 use driver::Driver;
 pub use driver::Lease;
 use epoll::Epoll;
@@ -99,9 +100,7 @@ impl Reactor {
     fn turn(&self) -> io::Result<()> {
         let (driver, mut timers) = (&mut **self.driver.borrow_mut(), self.timers.borrow_mut());
         let deadline = timers.first_key_value().map(|((deadline, _), _)| *deadline);
-        // The bell is armed only for the sleep, so signaling a busy executor takes no system call.
-        driver.wait(if self.bell.arm() { deadline } else { Some(Instant::now()) })?;
-        self.bell.disarm();
+        self.await_events(driver, deadline)?;
         let now = Instant::now();
         if deadline.is_some_and(|deadline| deadline <= now) {
             driver.catch_up()?;
@@ -109,6 +108,24 @@ impl Reactor {
         while let Some(timer) = timers.first_entry().filter(|timer| timer.key().0 <= now) {
             timer.remove().wake();
         }
+        Ok(())
+    }
+
+    fn await_events(&self, driver: &mut dyn Driver, deadline: Option<Instant>) -> io::Result<()> {
+        let wait = spin::Wait::begin();
+        let mut look = || driver.wait(Some(Instant::now())).map(|has_events| has_events || self.bell.is_signaled());
+        if let Some(gathering) = spin::gathering() {
+            // The look sends the output.
+            if look()? {
+                return Ok(());
+            }
+            self.bell.nap(deadline.map_or(gathering, |end| gathering.min(end.duration_since(Instant::now()))));
+        } else if wait.poll(deadline, look)? {
+            return Ok(());
+        }
+        // The bell is armed only for the sleep, so signaling a busy executor takes no system call.
+        driver.wait(if self.bell.arm() { deadline } else { Some(Instant::now()) })?;
+        self.bell.disarm();
         Ok(())
     }
 }

@@ -148,15 +148,15 @@ impl Uring {
         count
     }
 
-    /// Handles further events without a sleep, until `count` is reached.
-    fn complete_up_to(&mut self, count: usize) -> io::Result<()> {
+    /// Handles further events without a sleep, until `count` is reached. Returns at least their number.
+    fn complete_up_to(&mut self, count: usize) -> io::Result<usize> {
         let mut done = 0;
         while done < count && self.ring.has_work() {
             self.ring.wait(Some(Duration::ZERO))?;
             // An empty wait counts too, because the kernel's flag may be stale.
             done += self.complete_all().max(1);
         }
-        Ok(())
+        Ok(done)
     }
 
     fn on_input(&mut self, key: usize, filled: Option<Filled>, end: Option<i32>) {
@@ -307,7 +307,7 @@ impl Driver for Uring {
         }
     }
 
-    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+    fn wait(&mut self, deadline: Option<Instant>) -> io::Result<bool> {
         for key in self.holding.drain(..) {
             let is_holding = |socket: &Socket| socket.input == Input::Awaited && socket.received.count() >= HELD_MAX;
             if self.sockets.get(key).is_some_and(is_holding) {
@@ -318,13 +318,13 @@ impl Driver for Uring {
         let has_woken = self.send_if_alone();
         self.start_sends();
         self.ring.wait(if has_woken { Some(Duration::ZERO) } else { limit })?;
-        self.complete_all();
-        self.complete_up_to(TURN_EVENTS)
+        let count = self.complete_all() + self.complete_up_to(TURN_EVENTS)?;
+        Ok(has_woken || count > 0)
     }
 
     fn catch_up(&mut self) -> io::Result<()> {
         // The kernel handles events in order. Each socket fills buffers, and has at most three other completions.
-        self.complete_up_to(BUFFERS + 3 * self.sockets.len())
+        self.complete_up_to(BUFFERS + 3 * self.sockets.len()).map(drop)
     }
 
     fn received_len(&self, key: usize) -> usize {
