@@ -77,6 +77,17 @@ pub struct Subtree {
     pub memory: u64,
 }
 
+/// How busy a thread of the request path is.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct BusyThread {
+    /// The member that has the thread. A standalone server has no id.
+    pub server: Option<ServerId>,
+    /// The thread's name.
+    pub thread: String,
+    /// The part of the time in which it has worked, from 0 to 1.
+    pub busy: f64,
+}
+
 /// The load of one or more members. The tables are sorted by requests, and the subtrees by memory.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Top {
@@ -102,6 +113,9 @@ pub struct Top {
     pub nearly_full: Vec<NearlyFull>,
     /// The limits that apply.
     pub limits: Vec<LimitStatus>,
+    /// The threads of each member.
+    #[serde(default)]
+    pub threads: Vec<BusyThread>,
 }
 
 impl Top {
@@ -112,6 +126,7 @@ impl Top {
         self.tables().into_iter().zip(other.tables()).for_each(|(own, other)| own.append(other));
         self.servers.extend(other.servers);
         self.limits.extend(other.limits);
+        self.threads.extend(other.threads);
         if self.subtrees.is_empty() {
             (self.subtrees, self.nearly_full) = (other.subtrees, other.nearly_full);
         }

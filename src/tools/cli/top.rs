@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use terminal_size::{Height, Width, terminal_size};
-use zoo_runtime::admin::top::{Key, Row, Top};
+use zoo_runtime::admin::top::{BusyThread, Key, Row, Top};
 use zoo_runtime::admin::wire;
 use zoo_runtime::client::HostPort;
 use zoo_runtime::os::process::signal::{self, Signal};
@@ -32,6 +32,9 @@ const PATIENCE: u32 = 6;
 
 /// A smaller share may rest on a single sample.
 const SHARE_MIN: f64 = 0.005;
+
+/// The number of threads that are shown for each server.
+const THREADS_MAX: usize = 4;
 
 const AFTER_HELP: &str = "\
 Examples:
@@ -192,6 +195,7 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         "{servers}, last {:.0} s: {requests} requests/s, {bytes}/s, {events} watch events/s",
         top.seconds
     ));
+    lines.extend(top.threads.chunk_by(|one, other| one.server == other.server).map(busy_line));
     lines.extend(
         top.limits.iter().map(|limit| {
             format!("{limit}{}", limit.server.map(|id| format!(" on server {}", id.0)).unwrap_or_default())
@@ -227,6 +231,15 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         .map(|own| vec![own.path.clone(), grouped(own.znodes), size(own.bytes as f64), size(own.memory as f64)]);
     lines.extend(table(&["SUBTREE", "ZNODES", "DATA", "MEMORY"], subtrees));
     lines
+}
+
+/// How busy one server's threads are.
+fn busy_line(threads: &[BusyThread]) -> String {
+    let mut busiest = Vec::from_iter(threads);
+    busiest.sort_by(|one, other| other.busy.total_cmp(&one.busy));
+    let shares = busiest.iter().take(THREADS_MAX).map(|own| format!("{} {:.0} %", own.thread, 100.0 * own.busy));
+    let server = threads[0].server.map(|id| format!(" on server {}", id.0)).unwrap_or_default();
+    format!("Busiest threads{server}: {}", Vec::from_iter(shares).join(", "))
 }
 
 fn figures([requests, bytes, events]: [f64; 3]) -> [String; 3] {

@@ -11,6 +11,7 @@ use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::metrics::{Counter, Latency, Measure, Metrics};
 use zoo_runtime::admin::prometheus::{self, Disk, Format, Learner, Process, Progress, ScrapeData, Voting, Window};
 use zoo_runtime::monitor::Inspection;
+use zoo_runtime::monitor::busy::BusyTime;
 use zoo_runtime::os::process::limits;
 use zoo_runtime::os::process::memory::{self, Memory};
 use zoo_runtime::os::{clock, process};
@@ -41,18 +42,24 @@ impl Exporter {
         status.monitor.metrics = Metrics::of(Counter::ALL, Measure::ALL, Latency::ALL);
         status.monitor.open_files = process::open_files();
         status.monitor.open_files_max = limits::open_files().ok().map(|limit| limit.soft);
-        self.encode(&status, None, Vec::new(), format)
+        self.encode(&status, ScrapeData::default(), format)
     }
 
     /// The response body for a server that has started. This may block on file access.
-    pub(super) fn of_running(&self, inspection: Inspection, format: &Format) -> Vec<u8> {
+    pub(super) fn of_running(&self, inspection: Inspection, busy: Vec<BusyTime>, format: &Format) -> Vec<u8> {
         let Inspection { mut status, serving_state, is_serving, replica, .. } = inspection;
         status.monitor.undo_resets();
         let replica = replica.unwrap_or_default();
         let progress = Progress { role: serving_state, is_serving, voting: replica.ensemble.as_ref().map(voting) };
         let conf = &status.about.conf;
         let disks = [disk("data", &conf.data_dir), disk("log", &conf.data_log_dir)];
-        self.encode(&status, Some(progress), disks.into_iter().flatten().collect(), format)
+        let data = ScrapeData {
+            progress: Some(progress),
+            disks: disks.into_iter().flatten().collect(),
+            busy_times: busy.into_iter().map(|time| (time.thread, time.total)).collect(),
+            ..ScrapeData::default()
+        };
+        self.encode(&status, data, format)
     }
 
     /// Moves the sliding window of the summaries forward, using the newly observed status. See [`Window::advance`].
@@ -63,13 +70,13 @@ impl Exporter {
         self.window().advance(&status, clock::now());
     }
 
-    fn encode(&self, status: &Status, progress: Option<Progress>, disks: Vec<Disk>, format: &Format) -> Vec<u8> {
+    fn encode(&self, status: &Status, data: ScrapeData, format: &Format) -> Vec<u8> {
         let process = self.started.map(|started| {
             let (virtual_bytes, resident_bytes) = memory::virtual_and_resident().unzip();
             Process { started, cpu_time: process::cpu_time(), virtual_bytes, resident_bytes }
         });
         let credentials = self.credentials.all();
-        let data = ScrapeData { progress, process, disks, memory_limit: Some(self.memory.limit()), credentials };
+        let data = ScrapeData { process, memory_limit: Some(self.memory.limit()), credentials, ..data };
         let families = prometheus::families(status, &data, &self.window(), clock::now());
         format.encode(&families)
     }

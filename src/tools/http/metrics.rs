@@ -1,6 +1,7 @@
 //! `/metrics`: answers Prometheus's scrapes.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use hyper::header::{ACCEPT, VARY};
 use hyper::{Method, StatusCode};
@@ -31,7 +32,8 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         move |reports: StatusReports| {
             let mut inspection = reports.for_reader(reader).finish();
             inspection.status.health = inspection.status.health.map(|health| Health { nearly_full, ..health });
-            context.exporter.of_running(inspection, &format)
+            let busy = context.inspector().map(|inspector| inspector.busy_times(Duration::ZERO)).unwrap_or_default();
+            context.exporter.of_running(inspection, busy, &format)
         }
     };
     let body = match context.gather(FourLetterCommand::Mntr, render).await {

@@ -84,7 +84,8 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
     writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", b"", -1)] * 5000)
     assert top(server, "--sort", "events")["clients"][0]["client"] == "ip:127.0.0.4"
     table = run("top", "--server", admin_address(server), "--last", "1m").splitlines()
-    assert table[2].split()[0] == "CLIENT" and table[3].split()[0] == "ip:127.0.0.2", table
+    assert table[3].split()[0] == "CLIENT" and table[4].split()[0] == "ip:127.0.0.2", table
+    assert table[1].startswith("Busiest threads: ") and "shard-1 " in table[1], table
     assert command(server, "top?seconds=0").status == 400
 
 

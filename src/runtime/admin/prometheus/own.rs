@@ -34,6 +34,8 @@ pub struct ScrapeData {
     pub memory_limit: Option<u64>,
     /// The credentials of each port that has some.
     pub credentials: Vec<(&'static str, CredentialStatus)>,
+    /// How long each thread of the request path has worked.
+    pub busy_times: Vec<(String, Duration)>,
 }
 
 /// The role and counters of a server that has completed its startup.
@@ -183,9 +185,12 @@ fn of_resources(data: &ScrapeData) -> impl Iterator<Item = Family> {
         gauge("zoo_disk_size_bytes", "Size of the file system of the data or the log.")
             .by("directory", data.disks.iter().map(|disk| (disk.directory, disk.size_bytes))),
     ];
+    let busy =
+        counter("zoo_thread_busy_seconds_total", "CPU time of a thread of the request path, without its polling.")
+            .by("thread", data.busy_times.iter().map(|(thread, time)| (thread, time.as_secs_f64())));
     let memory =
         gauge("zoo_memory_limit_bytes", "The lowest memory limit of the machine, control groups and zoo.memory.");
-    disks.into_iter().chain(data.memory_limit.map(|bytes| memory.with(bytes)))
+    disks.into_iter().chain([busy]).chain(data.memory_limit.map(|bytes| memory.with(bytes)))
 }
 
 fn of_progress(status: &Status) -> [Family; 2] {

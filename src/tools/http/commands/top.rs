@@ -12,7 +12,9 @@ use serde_json::json;
 use zoo_core::shard::TRAFFIC_SPAN_MAX;
 use zoo_core::wire::path::abridged;
 use zoo_runtime::admin::command::Command;
+use zoo_runtime::admin::top::BusyThread;
 use zoo_runtime::admin::wire;
+use zoo_runtime::monitor::busy::BusyTime;
 use zoo_runtime::monitor::{Inspection, Sight, top};
 
 use super::access;
@@ -38,10 +40,13 @@ pub(super) async fn run(context: &Arc<Context>, peer: &Peer, request: Request) -
     let _turn = context.commands.tops.lock().await;
     let (inspector, has_tree) = (context.inspector()?, !has("tree", "false"));
     let (traffic, health) = (inspector.traffic(Duration::from_secs(seconds)).await?, inspector.health_with_names());
+    let busy_times = inspector.busy_times(Duration::from_secs(seconds));
     let rules = context.options.clients.clone();
     let render = move |Inspection { version, has_current_acls, .. }| {
         let mut all = top::load(&traffic, health.id);
         all.limits = health.limits;
+        let of_thread = |time: BusyTime| Some(BusyThread { server: health.id, thread: time.thread, busy: time.share? });
+        all.threads = busy_times.into_iter().filter_map(of_thread).collect();
         if has_tree {
             all.subtrees = top::subtrees(&version);
             all.nearly_full = top::nearly_full(&version, rules.buffer_bytes, rules.value_bytes_max);
