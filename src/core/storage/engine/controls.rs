@@ -82,6 +82,12 @@ impl LogCore {
                 Err(StorageError::Disk(DiskError::NotFound { .. })) => {
                     self.controls.0.push_front((after, Control::SaveEpochs(change)));
                 }
+                // On a file system that copies on write, the server's own files may have taken the space. Nothing else would
+                // free any, because a member without a leader writes no log. The preallocated segment can make way.
+                Ok(Report::EpochsFailed { .. }) if self.release_next_segment(disk)? => {
+                    self.space.record_failed_write();
+                    self.controls.0.push_front((after, Control::SaveEpochs(change)));
+                }
                 report => {
                     self.guard.defer_report(report?);
                     self.check_all_files(disk)?;

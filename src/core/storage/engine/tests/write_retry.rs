@@ -138,3 +138,17 @@ fn no_current_epoch_is_saved_before_the_first_segment_exists() {
         rig.disk.set_capacity(None);
     }
 }
+
+/// Otherwise a member that has filled a limit which its file system does not show could never join again.
+#[test]
+fn the_epochs_use_the_space_of_the_next_segment_on_a_full_disk() {
+    let mut rig = full();
+    for epoch in 1..4 {
+        rig.reports.clear();
+        rig.core.handle(Command::SaveEpochs(EpochChange { accepted: Some(Epoch(epoch)), ..EpochChange::default() }));
+        rig.settle();
+        assert!(rig.reports.iter().any(|report| matches!(report, Report::EpochsSaved)), "epoch {epoch}");
+        tick(&mut rig);
+    }
+    check_images(&rig);
+}
