@@ -783,7 +783,7 @@ impl World {
         }
         events.into_iter().try_for_each(|event| self.pass_event(server, now, event))?;
         let process = self.process(server)?;
-        if process.intake.is_long() {
+        if process.intake.is_long(&process.replica, now.instant) {
             process.replica.end_turn(now);
             self.perform_actions(server);
             self.grant_lease(server);
@@ -1227,9 +1227,10 @@ impl World {
                     let own = &mut self.servers[server];
                     own.current_epoch = current.unwrap_or(own.current_epoch);
                 }
-                Report::EpochsFailed { .. } => {
+                Report::EpochsFailed { ref error } => {
                     process.saving.pop_front();
                     process.shutdown = process.shutdown.and(Some(false));
+                    self.trace(|| format!("server {server} cannot save its epochs: {error}"));
                 }
                 Report::Installed { zxid } => {
                     process.logged_since_snapshot = 0;

@@ -48,9 +48,9 @@ impl Intake {
         self.batches.is_empty()
     }
 
-    /// Whether more requests wait than the smallest portion has.
-    pub const fn is_long(&self) -> bool {
-        self.items > self.portion_min
+    /// Whether the turn of `replica` should end before its portion. In a shutdown it must not, because it may be the last.
+    pub fn is_long(&self, replica: &Replica, now: Instant) -> bool {
+        self.items > self.portion_min && replica.takes_portions(now)
     }
 
     /// Removes all batches, oldest first.

@@ -41,7 +41,7 @@ enum Shutdown {
     NotRequested,
     /// A leader passes its leadership on, within about two ticks.
     Transferring,
-    /// The replica finishes the accepted requests, but stops at this time in any case. It ignores ticks.
+    /// The replica finishes the accepted requests, but stops at this time in any case. It ignores ticks and new requests.
     Draining(Instant),
     Done,
 }
@@ -233,6 +233,8 @@ impl Replica {
                 self.prefetch(&bodies, items.as_slice());
             }
             match items.next().expect("the items were counted") {
+                // Busy clients would keep the shutdown waiting until its deadline, and leave writes without a response.
+                ShardItem::Connect(_) | ShardItem::Write(_) if matches!(self.shutdown, Shutdown::Draining(_)) => {}
                 ShardItem::Connect(connect) => self.handle_request(&bodies, ClientRequest::Connect(connect)),
                 ShardItem::Write(write) => self.handle_request(&bodies, ClientRequest::Write(write)),
                 // Unlike the requests above, reports of client activity never wait for the log. A slow disk

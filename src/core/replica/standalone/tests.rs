@@ -63,7 +63,7 @@ fn run(replica: &mut Replica, now: Now) -> Vec<ToShard> {
                 replica.handle(now, Event::durable(batch.last()));
                 replica.end_turn(now);
             }
-            Action::Log(Command::Snapshot(_)) => {}
+            Action::Log(Command::Snapshot(_) | Command::EmergencySnapshot(_)) => {}
             Action::ToShard(_, message) => to_shards.push(message),
             _ => panic!("a standalone server has no peers"),
         }
@@ -104,7 +104,7 @@ fn a_turn_takes_half_of_the_intake_in_order_but_all_before_a_tick() {
     };
     fill(&mut intake);
     for expected in [0..6, 6..9, 9..11, 11..12] {
-        assert_eq!(intake.is_long(), expected.start < 11);
+        assert_eq!(intake.is_long(&replica, at(0).instant), expected.start < 11);
         assert!(intake.take_portion(&replica, at(0).instant).map(|batch| batch.bodies[0]).eq(expected));
     }
     assert!(intake.is_empty());
@@ -148,6 +148,31 @@ fn a_stop_waits_for_the_log_until_its_deadline() {
         replica.end_turn(at(u64::from(!is_durable)));
         assert!(replica.has_stopped());
     }
+}
+
+#[test]
+fn a_stop_answers_each_write_that_it_takes_and_takes_none_while_it_waits() {
+    let mut replica = replica();
+    replica.handle(at(0), Event::space(u64::MAX / 2, false));
+    let session = open_session(&mut replica);
+    let batch = |path| {
+        let bodies = create(path, b"", AclList::OPEN, 0);
+        let items = vec![ShardItem::Write(Write::single(CONNECTION, session, 1, OpCode::CREATE, &bodies))];
+        ShardBatch { bodies, items }
+    };
+    let mut intake = Intake::new(1);
+    replica.handle(at(0), Event::Stop);
+    ["/a", "/b", "/c"].into_iter().for_each(|path| intake.push(batch(path)));
+    assert!(!intake.is_long(&replica, at(0).instant), "an empty turn would end the shutdown");
+    for batch in intake.take_portion(&replica, at(0).instant) {
+        replica.handle(at(0), Event::Shard(batch));
+    }
+    replica.end_turn(at(0));
+    replica.handle(at(0), Event::Shard(batch("/late")));
+    run(&mut replica, at(0));
+    assert!(replica.has_stopped());
+    let exists = ["/a", "/b", "/c", "/late"].map(|path| replica.published_version().znode(path).is_some());
+    assert_eq!(exists, [true, true, true, false]);
 }
 
 #[test]

@@ -100,7 +100,7 @@ pub(super) async fn run(replica: Replica, mut inbox: Receiver<ToReplicaInbox>, w
         for event in event_loop.output.peers.as_ref().map(Peers::drain).unwrap_or_default() {
             event_loop.replica.handle(now, event);
         }
-        if event_loop.intake.is_long() {
+        if event_loop.intake.is_long(&event_loop.replica, now.instant) {
             event_loop.end_turn().await;
             event_loop.finish_turn();
             now = event_loop.begin_turn();
