@@ -43,7 +43,8 @@ Examples:
   zoo-server top --json | jq -r '.clients[0].client'
 
 The figures are estimates from samples. A path that ends with /* stands for the rest below it. You see a path only as far as you \
-may list its ancestors. The subtrees are ordered by the memory that the quota counts.
+may list its ancestors. The subtrees are ordered by the memory that the quota counts. The line of the busiest threads \
+shows the part of the time in which each has worked.
 
 A server that responds within --timeout gets six times as long for its report.
 
