@@ -77,15 +77,9 @@ impl LogCore {
                 self.check_recoverable()?;
                 self.do_truncate(disk, to)?;
             }
-            Some((after, Control::SaveEpochs(change))) => match self.save_epochs(disk, change.clone()) {
+            Some((after, Control::SaveEpochs(change))) => match self.make_room_and_save_epochs(disk, &change) {
                 // A file was deleted during the save. Repeat the save after the restore.
                 Err(StorageError::Disk(DiskError::NotFound { .. })) => {
-                    self.controls.0.push_front((after, Control::SaveEpochs(change)));
-                }
-                // On a file system that copies on write, the server's own files may have taken the space. Nothing else would
-                // free any, because a member without a leader writes no log. The preallocated segment can make way.
-                Ok(Report::EpochsFailed { .. }) if self.release_next_segment(disk)? => {
-                    self.space.record_failed_write();
                     self.controls.0.push_front((after, Control::SaveEpochs(change)));
                 }
                 report => {
@@ -101,6 +95,15 @@ impl LogCore {
             None => {}
         }
         Ok(true)
+    }
+
+    /// On a file system that copies on write, the server's own files may have taken the space. Nothing else would free any,
+    /// because a member without a leader writes no log. The preallocated segment can make way.
+    fn make_room_and_save_epochs(&mut self, disk: &mut dyn Disk, change: &EpochChange) -> Result<Report, StorageError> {
+        match self.save_epochs(disk, change.clone())? {
+            Report::EpochsFailed { .. } if self.release_next_segment(disk)? => self.save_epochs(disk, change.clone()),
+            report => Ok(report),
+        }
     }
 
     fn save_epochs(&mut self, disk: &mut dyn Disk, change: EpochChange) -> Result<Report, StorageError> {
