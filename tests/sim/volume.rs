@@ -13,7 +13,7 @@ use crate::client::{Order, Values};
 use crate::random::Random;
 use crate::run::{PROGRESS_WITHIN, PROGRESS_WRITES_FULL, must_progress};
 use crate::server::Server;
-use crate::world::{Due, Mend, World};
+use crate::world::{Due, LATENESS_MAX, Mend, World};
 
 /// The smallest volume of "Sizing" has this many snapshots, and as many shortest segments.
 const DOCUMENTED: u64 = 8;
@@ -113,7 +113,9 @@ impl World {
     pub fn must_serve_while_full(&mut self, full: &[usize]) {
         // Late packets would let sessions expire, and the small reserve of a simulated log takes only a few.
         let usual = (self.plan.think, self.plan.slow_per_mille);
-        (self.plan.think, self.plan.slow_per_mille) = (5_000, 0);
+        self.plan.slow_per_mille = 0;
+        self.run_until(LATENESS_MAX, |_| false);
+        self.plan.think = 5_000;
         self.clients.iter_mut().for_each(|client| client.is_retired = false);
         for &server in full {
             let left = self.random.below(self.snapshot_len);

@@ -23,6 +23,9 @@ use crate::random::{Random, mix};
 use crate::server::Server;
 use crate::sick::HANG_POLL;
 
+/// The longest extra delay of a late packet.
+pub const LATENESS_MAX: u64 = 300_000;
+
 /// A scheduled event.
 #[derive(Clone, Debug)]
 pub enum Due {
@@ -566,7 +569,11 @@ impl World {
     pub fn latency(&mut self) -> u64 {
         let usual = self.plan.latency;
         let latency = self.random.between(usual / 2 + 1, usual * 2 + 2);
-        if self.random.per_mille(self.plan.slow_per_mille) { latency + self.random.below(300_000) } else { latency }
+        if self.random.per_mille(self.plan.slow_per_mille) {
+            latency + self.random.below(LATENESS_MAX)
+        } else {
+            latency
+        }
     }
 
     /// Sends bytes from one side of a stream to the other.
