@@ -215,8 +215,8 @@ struct BucketHead {
 pub(super) struct Bucket(NonNull<BucketHead>);
 
 impl Bucket {
-    /// Allocates a bucket that holds `slots`, and has space for at least `cap` leaves. Buckets come in only a few sizes, so freed buckets are easy to
-    /// reuse. Each size fills a size class of the usual allocators exactly.
+    /// Allocates a bucket that holds `slots`, and has space for at least `cap` leaves. Buckets come in only a few
+    /// sizes, so freed buckets are easy to reuse. Each size fills a size class of the usual allocators exactly.
     #[inline]
     pub(super) fn allocate(version: u64, slots: &[Slot], cap: usize) -> Self {
         assert!(slots.len() <= cap, "a bucket has space for its leaves");

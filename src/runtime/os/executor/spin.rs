@@ -5,7 +5,7 @@
 //!
 //! - It was [allowed](allow) to, because its core is its own.
 //! - It serves no crowd, which would share the cost of a wake-up.
-//! - Polling would have paid lately: for [`STREAK_MIN`], no wait was longer than a poll. So an idle thread never polls, and
+//! - Polling would have paid lately: for `STREAK_MIN`, no wait was longer than a poll. So an idle thread never polls, and
 //!   neither does one that waits for a slow disk or a distant server.
 //! - Nobody else wants the core. The kernel cannot promise that, so the thread counts how often it is preempted.
 
