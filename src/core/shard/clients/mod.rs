@@ -274,7 +274,7 @@ impl Clients {
         });
         for (key, share) in self.shares.extract_if(.., |_, share| Rc::strong_count(share) == 1) {
             drop(share);
-            self.shared.shares.forget(&key);
+            self.shared.shares.forget(&key, self.shared.contest.last_writer());
         }
         self.follow_contest(now);
     }

@@ -31,6 +31,10 @@ impl Contest {
         }
     }
 
+    pub(crate) fn last_writer(&self) -> Option<ShareId> {
+        ShareId::new(self.last_writer.load(Relaxed))
+    }
+
     /// Notes that a second client has written.
     pub(crate) fn note_rival(&self, at: Instant) {
         if !self.is_fresh(at) {

@@ -12,7 +12,7 @@ use crate::replica::message::ConnectionId;
 /// for each other's caches.
 const STEP_BYTES: usize = 4 << 10;
 
-/// Identifies a share on all shards. It is never used again.
+/// Identifies a share on all shards. No other client ever gets it.
 pub(crate) type ShareId = NonZeroU64;
 
 #[derive(Debug)]
@@ -25,6 +25,8 @@ struct Total {
 struct ByKey {
     totals: BTreeMap<Box<str>, Arc<Total>>,
     joins: u64,
+    /// The last writer's share, if that has no connection. With a new id, it would return as its own rival.
+    absent_writer: Option<(Box<str>, ShareId)>,
 }
 
 /// The bytes of each share on all shards. A shard takes the lock only when a client comes or has gone.
@@ -34,17 +36,21 @@ pub(crate) struct Totals(Mutex<ByKey>);
 impl Totals {
     pub(crate) fn join(&self, key: &str) -> Share {
         let mut all = self.lock();
-        let id = ShareId::MIN.saturating_add(all.joins);
+        let known = all.absent_writer.as_ref().filter(|(name, _)| **name == *key).map(|(_, id)| *id);
+        let id = known.unwrap_or(ShareId::MIN.saturating_add(all.joins));
         all.joins += 1;
         let total = all.totals.entry(key.into()).or_insert_with(|| Arc::new(Total { id, bytes: AtomicUsize::new(0) }));
         Share { total: total.clone(), own: Cell::new(0), counted: Cell::new(0), waiting: RefCell::default() }
     }
 
     /// Forgets a share, unless some shard still has it.
-    pub(crate) fn forget(&self, key: &str) {
+    pub(crate) fn forget(&self, key: &str, last_writer: Option<ShareId>) {
         let mut all = self.lock();
         if all.totals.get(key).is_some_and(|total| Arc::strong_count(total) == 1) {
-            all.totals.remove(key);
+            let id = all.totals.remove(key).map(|total| total.id);
+            if id == last_writer {
+                all.absent_writer = id.map(|id| (key.into(), id));
+            }
         }
     }
 

@@ -102,6 +102,25 @@ fn a_client_is_not_its_own_rival_on_another_shard() {
 }
 
 #[test]
+fn a_client_that_returns_is_not_its_own_rival() {
+    let mut clients = Clients::new(WRITE_BYTES_MIN, Arc::new(Shared::new(1, Zxid::ZERO)));
+    let mut is_alone_after_a_visit = |host: u8| {
+        let now = Instant(0);
+        let mut client = clients.of_address([127, 0, 0, host].into(), now);
+        clients.note_answer(&client, now);
+        clients.follow_contest(now);
+        let weight = crate::shard::clients::Weight { client: WRITE_BYTES_MIN << 10, multis: 0 };
+        clients.hold(&mut client, weight);
+        let is_alone = clients.admit(ConnectionId { shard: 0, slot: 0, generation: 1 }, &client, false);
+        clients.release(&mut client, weight);
+        drop(client);
+        clients.tick(now, |_| false);
+        is_alone
+    };
+    assert_eq!([1, 1, 1, 2].map(&mut is_alone_after_a_visit), [true, true, true, false]);
+}
+
+#[test]
 fn a_client_regains_nothing_by_closing_a_connection() {
     let mut rig = rig();
     rig.write(0, 1 + SHARE);
