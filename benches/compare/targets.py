@@ -7,7 +7,7 @@
 
 A missed target is no error. The exit code is 1 if something could not be measured: a server died, a write was lost, or
 the machine lacks something. It needs root, 20 GiB of memory, and 80 GiB in ZOO_TEST_TMP (default: target/compare/data).
-Apache is Debian's release, unless ZOO_APACHE_CP names another class path. Operations, distance and applications use the newest.
+Apache is Debian's release, unless ZOO_APACHE_CP names another class path. Operations, cores, distance and applications use the newest.
 """
 
 import argparse
@@ -27,6 +27,7 @@ from benches.compare.topics import (
     applications,
     backends,
     backup,
+    cores,
     damage,
     distance,
     failover,
@@ -40,7 +41,10 @@ from benches.compare.topics import (
 )
 from tests.system.lib.servers import check_no_deaths
 
-TOPICS = (operations, writes, large_trees, backup, damage, sessions, scaling, backends, floods, failover, distance, matrix, applications)
+TOPICS = (
+    *(operations, cores, writes, large_trees, backup, damage, sessions, scaling, backends),
+    *(floods, failover, distance, matrix, applications),
+)
 MEASUREMENTS = {each.__name__.replace("_", "-"): each for topic in TOPICS for each in topic.MEASUREMENTS}
 
 
@@ -64,8 +68,8 @@ def parse():
     parser.add_argument("names", nargs="*", default=list(MEASUREMENTS), metavar="NAME", help="default: all")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument("--no-set-up", action="store_true", help="skip the packages and the server's build. ZOO_SERVER may name a binary")
-    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build for `operations`; may be repeated")
-    parser.add_argument("--rows", default="", metavar="PATTERN", help="only the rows of `operations` that match this regular expression")
+    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build for `operations` or `cores`")
+    parser.add_argument("--rows", default="", metavar="PATTERN", help="a regular expression for the rows of `operations` or `cores`")
     parser.add_argument("--readme", action="store_true", help=f"measure nothing, but write the last `operations` to {operations.PAGE}")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:

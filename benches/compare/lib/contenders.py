@@ -11,6 +11,7 @@ import os
 import shutil
 import subprocess
 import tempfile
+import time
 from contextlib import suppress
 from pathlib import Path
 
@@ -53,9 +54,9 @@ def on_cores(cores):
 class Contender:
     """Subclasses add `hosts`, `pids`, `network`, `leader`, `start`, `kill`, `writer`, `prepare`, `generate` and `close`."""
 
-    def __init__(self, count, keys, data, load_command):
+    def __init__(self, count, keys, data, load_command, cores=None):
         self.ids, self.tree = list(range(1, count + 1)), {"keys": keys, "data": data}
-        load_cores, self.cores = divide_cores(count)
+        load_cores, self.cores = (cores, [cores] * count) if cores else divide_cores(count)
         self.threads = len(load_cores) if load_cores not in self.cores else 1
         self.load = Load(server_binary(), os.path.join(os.environ["ZOO_TEST_TMP"], "json"), launched(on_cores(load_cores), load_command))
 
@@ -65,7 +66,10 @@ class Contender:
         if workload.to_follower:
             hosts = [hosts[self.leader() % len(hosts)]]
         options = {"duration": f"{round(seconds * 1000)}ms", "warm_up": f"{round(warm_up * 1000)}ms", **workload.options}
-        if workload.command not in ("lock", "watch"):
+        if workload.command == "create":
+            # Deleting the znodes afterwards would count as the creates' CPU time.
+            options = {"data": self.tree["data"], "root": f"/created-{time.time_ns()}", "keep_znodes": True} | options
+        elif workload.command not in ("lock", "watch"):
             options = self.tree | {"threads": min(self.threads, options["connections"])} | options
         return self.generate(workload.command, hosts, options)
 
@@ -76,11 +80,13 @@ class Contender:
 class ZooKeeper(Contender):
     """Apache's server or ours: `kind` is "apache" or "zoo". Only a single server can have a `data_folder`.
 
-    `layout` returns further keys for a server, given its cores.
+    `layout` returns further keys for a server, given its cores. With `cores`, the servers and the load share just those.
     """
 
-    def __init__(self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None, data_folder=None, layout=None):
-        super().__init__(count, keys, data, [server_binary(), "bench"])
+    def __init__(
+        self, kind, count, keys, data=DATA_BYTES, network="loopback", config=None, data_folder=None, layout=None, cores=None, binary=None
+    ):
+        super().__init__(count, keys, data, [server_binary(), "bench"], cores)
         if count == 1:
             self.servers = One(kind, (config or {}) | ({"dataDir": str(data_folder)} if data_folder else {}))
             self.members = [self.servers.server]
@@ -88,7 +94,7 @@ class ZooKeeper(Contender):
             self.servers = Three(kind, config=config, network=network)
             self.members, self.network = list(self.servers.ensemble.members.values()), self.servers.ensemble.network
         for member, cores in zip(self.members, self.cores):
-            member.launch = on_cores(cores)
+            member.launch, member.binary = on_cores(cores), binary
             member.keys |= layout(cores) if layout else {}
         self.servers.__enter__()
 
@@ -100,7 +106,7 @@ class ZooKeeper(Contender):
 
     def generate(self, command, hosts, options):
         znodes = {"reuse": True} if "keys" in options else {"root": "/recipe"}
-        result = self.load.run(command, hosts, name=command, **options, **znodes)
+        result = self.load.run(command, hosts, name=command, **(znodes | options))
         self.purge()
         return result
 
