@@ -37,7 +37,7 @@ impl Totals {
     pub(crate) fn join(&self, key: &str) -> Share {
         let mut all = self.lock();
         let known = all.absent_writer.as_ref().filter(|(name, _)| **name == *key).map(|(_, id)| *id);
-        let id = known.unwrap_or(ShareId::MIN.saturating_add(all.joins));
+        let id = known.unwrap_or_else(|| ShareId::MIN.saturating_add(all.joins));
         all.joins += 1;
         let total = all.totals.entry(key.into()).or_insert_with(|| Arc::new(Total { id, bytes: AtomicUsize::new(0) }));
         Share { total: total.clone(), own: Cell::new(0), counted: Cell::new(0), waiting: RefCell::default() }
