@@ -379,7 +379,8 @@ impl World {
         host.clock.0.set(own.clock.instant(self.now));
         let incomplete_before = host.incomplete_catch_ups();
         event(host);
-        let (output, batch) = (host.settle(process.is_shard_due[shard]), host.shard.take_outgoing());
+        let output = host.settle(process.is_shard_due[shard]);
+        let batch = host.shard.take_outgoing();
         self.ledger.incomplete_catch_ups += host.incomplete_catch_ups() - incomplete_before;
         if host.continues_at.is_none() && (host.shard.has_deferred() || host.full_streams().next().is_some()) {
             let delay = self.random.between(1, BUSY_MAX);

@@ -20,7 +20,7 @@ use crate::time::Instant;
 /// The fewest requests that are worth a portion of their own. Each commit also has a fixed cost.
 pub const PORTION_MIN: usize = 64;
 
-/// The intake takes no more batches than this. Further ones wait in the inbox, and so slow the shards down.
+/// With this many batches, a turn takes them all. So a backlog stays in the bounded inbox, and slows the shards down.
 const BATCHES_MAX: usize = 1024;
 
 /// See the module documentation.

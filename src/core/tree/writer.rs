@@ -612,7 +612,8 @@ impl Tree {
         let path = &znode.path;
         head.digest = head.digest.wrapping_add(znode.digest());
         head.data_size += size_of_znode(&znode);
-        let (kind, owner) = (znode.kind(), znode.persisted().ephemeral_owner);
+        let kind = znode.kind();
+        let owner = znode.persisted().ephemeral_owner;
         if kind != OwnerKind::Persistent {
             let path = path.clone();
             self.ttl_counts.0 += u64::from(kind == OwnerKind::Ttl);
