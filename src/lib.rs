@@ -25,8 +25,9 @@
 //! zoo_server = { path = "../zoo_server" }
 //! ```
 //!
-//! With glibc 2.43 or later, glommio compiles only with `CC="cc -D_LINUX_OPENAT2_H"`. Builds
-//! inside the checkout do not need this variable.
+//! With Rust 1.100, an optimized build needs `RUSTFLAGS=-Cllvm-args=-enable-dfa-jump-thread=false`, because that compiler
+//! otherwise produces wrong code. The build stops without it. With glibc 2.43 or later, glommio compiles only with
+//! `CC="cc -D_LINUX_OPENAT2_H"`. Builds inside the checkout need neither variable.
 //!
 //! Your program keeps its allocator. With `default-features = false`, Cargo builds neither the command line nor the clients
 //! of the clouds. The API then lacks only `client::TlsBuilder`.

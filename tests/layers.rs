@@ -10,6 +10,7 @@ const CRATES: [&str; 3] = ["core", "runtime", "tools"];
 /// Each top-level module and its layer. Keep `src/guide/internals/architecture.md` in sync with this list.
 const LAYERS: &[(&str, u8)] = &[
     ("count", 0),
+    ("current", 0),
     ("ids", 0),
     ("memory_plan", 0),
     ("outlook", 0),
@@ -96,7 +97,7 @@ fn sources(folder: &Path, found: &mut Vec<PathBuf>) {
         if path.is_dir() {
             sources(&path, found);
         } else if path.extension().is_some_and(|extension| extension == "rs")
-            && path.file_stem().is_none_or(|stem| stem != "tests")
+            && path.file_stem().is_none_or(|stem| stem != "tests" && stem != "build")
         {
             found.push(path);
         }

@@ -26,3 +26,6 @@ pub mod tree;
 pub mod watch;
 pub mod wire;
 pub mod zab;
+
+/// The `opt-level` of this crate, if it is lower than a release build should have. See `build.rs`.
+pub const SLOW_BUILD_LEVEL: Option<&str> = option_env!("ZOO_SLOW_BUILD");

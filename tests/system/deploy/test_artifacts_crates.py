@@ -37,7 +37,7 @@ def test_cargo_install(tmp_path):
     home.mkdir()
     (home / "config.toml").write_text(f'source.crates-io.replace-with = "folder"\nsource.folder.directory = "{registry}"\n')
 
-    command = dist.guide_commands("Install with cargo").splitlines()[0].split()
+    command = dist.guide_commands("Install with cargo").splitlines()[2].replace("--git URL", "zoo_server").split()
     # The guide's profile must be in the packaged crate. Without optimization, it compiles faster.
     run(*command, cwd=tmp_path, env=os.environ | {"CARGO_HOME": str(home), "CARGO_PROFILE_DIST_OPT_LEVEL": "0"})
     dist.serves_kazoo(Server("zoo", binary=str(home / "bin/zoo-server")))

@@ -153,19 +153,32 @@ impl Audit {
         self.findings.insert(Item { zxid, object: Object::Manifest }, error);
     }
 
+    /// The newest item before the position.
     fn next(&self, timeline: &Timeline) -> Option<Item> {
         let is_earlier = |item: &Item| self.position.is_none_or(|position| *item < position);
         let link = |before| Item { zxid: before, object: Object::Log };
-        let links = &timeline.log[..timeline.log.partition_point(|listed| is_earlier(&link(listed.before)))];
-        let manifests = timeline.snapshots.iter().map(|&zxid| Item { zxid, object: Object::Manifest });
-        let part = self.position.zip(self.manifest).and_then(|(Item { zxid, object }, manifest)| {
-            let end = if let Object::Part(number) = object { number } else { manifest.parts };
-            let is_current = object != Object::Log && zxid == manifest.stamp.zxid && timeline.snapshots.contains(&zxid);
-            Some(Item { zxid, object: Object::Part(end.checked_sub(1).filter(|_| is_current)?) })
-        });
-        // LLVM 23 miscompiles a chain of `Option::max` here, and a program that embeds us lacks our .cargo/config.toml.
-        let candidates = [links.last().map(|listed| link(listed.before)), manifests.rev().find(is_earlier), part];
-        candidates.into_iter().flatten().max()
+        let earlier_links = timeline.log.partition_point(|listed| is_earlier(&link(listed.before)));
+        let mut manifests = timeline.snapshots.iter().map(|&zxid| Item { zxid, object: Object::Manifest });
+        let mut candidates = Vec::with_capacity(3);
+        candidates.extend(timeline.log[..earlier_links].last().map(|listed| link(listed.before)));
+        candidates.extend(manifests.rfind(is_earlier));
+        candidates.extend(self.next_part(timeline));
+        // A maximum of options would be shorter, but LLVM 23 miscompiles that here. See `build.rs`.
+        candidates.sort_unstable();
+        candidates.pop()
+    }
+
+    /// The part before the position, if the position is in a snapshot that still exists.
+    fn next_part(&self, timeline: &Timeline) -> Option<Item> {
+        let Item { zxid, object } = self.position?;
+        let manifest = self.manifest.filter(|manifest| manifest.stamp.zxid == zxid)?;
+        let end = match object {
+            Object::Part(number) => number,
+            Object::Manifest => manifest.parts,
+            Object::Log => return None,
+        };
+        let number = end.checked_sub(1)?;
+        timeline.snapshots.contains(&zxid).then_some(Item { zxid, object: Object::Part(number) })
     }
 
     fn check(
