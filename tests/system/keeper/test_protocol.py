@@ -27,6 +27,7 @@ from tests.system.lib.frames import (
     multi_header,
     path_version,
     path_watch,
+    set_acl_body,
     set_data_body,
 )
 from tests.system.lib.keeper import (
@@ -355,3 +356,13 @@ def test_shell(start_server, kind):
     if kind == "zoo":
         assert call(client, list_recursive("/root")) == [[]]
         assert {f"zk_op_{op}_latency_cnt" for op in ("createIfNotExists", "listRecursive", "removeRecursive")} <= set(server.mntr())
+
+
+def test_an_existing_ancestor_needs_no_right_to_create_it(server):
+    """ClickHouse sends a createIfNotExists for each ancestor of a table's path."""
+    client = Client(server)
+    assert client.create("/clickhouse").err == client.ask(Op.SET_ACL, set_acl_body("/", [(READ, "world", "anyone")], -1)).err == OK
+    assert "create_if_not_exists" in flags(client)
+    call_all(client, Op.MULTI, [create_if_not_exists(path) for path in ("/clickhouse", "/clickhouse/tables")])
+    assert client.exists("/clickhouse/tables")
+    assert call(client, create_if_not_exists("/other")) == NO_AUTH

@@ -132,10 +132,12 @@ impl Prep<'_> {
             Some(CreateMode::Container) => OpCode::CREATE_CONTAINER,
             _ => return Err(ErrorCode::BAD_ARGUMENTS),
         };
-        match self.create(op, request) {
-            Err(ErrorCode::NODE_EXISTS) => Ok(None),
-            created => Ok(Some(SubTxn { op, txn: created? })),
+        // ClickHouse sends this for each ancestor of a path, also for those that it may not create. The error of `exists`
+        // tells any client as much.
+        if self.lookup(&request.path).is_some() {
+            return Ok(None);
         }
+        Ok(Some(SubTxn { op, txn: self.create(op, request)? }))
     }
 
     fn remove_recursive<'a>(
