@@ -36,7 +36,7 @@ def kdc(tmp_path_factory):
 def kerberized(kdc, start_server, tmp_path):
     """Starts a server that gets its files from JVM flags, one of them through a property in the JAAS file."""
 
-    def start(config=(), kind="zoo"):
+    def start(config=(), kind="zoo", launch=()):
         keys = sasl_keys(tmp_path, kdc.section("Server", SERVICE).replace(str(kdc.folder), "${key.tabs}"))
         flags = [
             f"-Djava.security.auth.login.config={keys.pop('java.security.auth.login.config')}",
@@ -44,10 +44,7 @@ def kerberized(kdc, start_server, tmp_path):
             f"-Dkey.tabs={kdc.folder}",
         ]
         return start_server(
-            keys | dict(config),
-            kind,
-            jvm_flags=[*JVM_FLAGS, *flags],
-            environment={"SERVER_JVMFLAGS": " ".join(flags), "KRB5RCACHEDIR": str(tmp_path)},
+            keys | dict(config), kind, jvm_flags=[*JVM_FLAGS, *flags], environment={"SERVER_JVMFLAGS": " ".join(flags)}, launch=launch
         )
 
     return start
@@ -129,6 +126,14 @@ def test_a_replayed_ticket_and_a_ticket_for_another_service_fail(kerberized, log
     assert log_in(server, "alice", service="other@localhost") is None
     for token in (tokens[0], b"", b"\x60\x82garbage", bytes(70_000)):
         assert ask(Client(server), token) is None
+
+
+@pytest.mark.kdc
+@pytest.mark.mounts
+def test_logins_need_no_space_in_var_tmp(kerberized, log_in):
+    server, tokens = kerberized(launch=["--mount", "tmpfs", "nr_inodes=1", "/var/tmp"]), []
+    assert log_in(server, "alice", tokens=tokens) == {"sasl": f"alice@{REALM}"}
+    assert ask(Client(server), tokens[0]) is None
 
 
 @pytest.mark.kdc

@@ -56,7 +56,6 @@ def with_sasl(new_ensemble, new_kdc, tmp_path, monkeypatch):
             flags.append(f"-Djava.security.krb5.conf={kdc.config}")
         (tmp_path / "jaas.conf").write_text(jaas)
         monkeypatch.setenv("SERVER_JVMFLAGS", " ".join(flags))
-        monkeypatch.setenv("KRB5RCACHEDIR", str(tmp_path))
         config = step_keys(3) | {"quorum.auth.kerberos.servicePrincipal": "zkquorum/_HOST"} | dict(config)
         return new_ensemble(kinds, config=config, jvm_flags=flags, **options)
 

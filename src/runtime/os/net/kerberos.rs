@@ -4,6 +4,12 @@
 //!  initiator: AP-REQ ─▶ acceptor: [AP-REP ─▶ initiator: empty ─▶ acceptor:] offer ─▶ initiator: choice
 //! ```
 
+use std::fs::File;
+use std::os::fd::{AsRawFd, OwnedFd};
+use std::sync::LazyLock;
+
+use rustix::fs::{MemfdFlags, memfd_create};
+
 use super::gssapi::{self, Context, Credential, Usage};
 pub use super::gssapi::{KerberosError, check_installed};
 
@@ -42,8 +48,13 @@ impl Login {
     }
 
     fn keys(&self) -> Result<Credential, KerberosError> {
-        let store = self.keytab.as_deref().map(|keytab| (c"keytab", keytab));
-        Credential::acquire(self.principal.as_deref(), Usage::Accept, store.as_slice())
+        let acquire = |replay_cache: Option<&str>| {
+            let keytab = self.keytab.as_deref().map(|keytab| (c"keytab", keytab));
+            let store: Vec<_> = keytab.into_iter().chain(replay_cache.map(|name| (c"rcache", name))).collect();
+            Credential::acquire(self.principal.as_deref(), Usage::Accept, &store)
+        };
+        // Before version 1.18, the library lacks this kind of cache.
+        acquire(replay_cache()).or_else(|_| acquire(None))
     }
 
     fn tickets(&self) -> Result<Credential, KerberosError> {
@@ -56,6 +67,18 @@ impl Login {
         let cache = format!("MEMORY:zoo-{}", principal.unwrap_or_default());
         Credential::acquire(principal, Usage::Initiate, &[(c"client_keytab", keytab), (c"ccache", &cache)])
     }
+}
+
+/// The name of a replay cache in this process's memory, as Java has. The library's own needs a writable `/var/tmp`, which
+/// a container with a read-only root lacks. `None` without `/proc`.
+fn replay_cache() -> Option<&'static str> {
+    static CACHE: LazyLock<Option<(OwnedFd, String)>> = LazyLock::new(|| {
+        let file = memfd_create("kerberos-replays", MemfdFlags::CLOEXEC).ok()?;
+        let path = format!("/proc/self/fd/{}", file.as_raw_fd());
+        File::open(&path).ok()?;
+        Some((file, format!("file2:{path}")))
+    });
+    CACHE.as_ref().map(|(_, name)| name.as_str())
 }
 
 /// The default realm of the Kerberos configuration. `None` if it has none, or if Kerberos is not installed.
