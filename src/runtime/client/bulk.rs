@@ -4,13 +4,14 @@ use std::cell::Cell;
 use std::collections::VecDeque;
 use std::iter;
 
+use zoo_core::ids::Zxid;
 use zoo_core::wire::acl::{Acl, AclList};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::jute::{DecodeError, Put, Reader};
 use zoo_core::wire::keeper::Features;
 use zoo_core::wire::multi::MultiHeader;
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::request::{PathWatchRequest, SetAclRequest};
+use zoo_core::wire::request::{PathVersionRequest, PathWatchRequest, SameZnode, SetAclRequest};
 use zoo_core::wire::stat::Stat;
 
 use super::error::{Error, ErrorKind};
@@ -184,26 +185,48 @@ impl Client {
         Ok(stats)
     }
 
-    /// For each znode, the operations that delete it if it is as it was read, or the reason why it is not.
-    fn checked_deletes<'a>(&self, znodes: &'a [(String, Stat)]) -> Result<Vec<Result<Vec<Op<'a>>, ErrorCode>>, Error> {
-        let delete = |path, read: &Stat| Op::delete(path, Some(read.version));
-        if self.server_has(Features::CHECK_STAT).map_err(|kind| Error::new("delete", None, kind))? {
-            let checked = |(path, read): &'a (String, Stat)| {
-                Ok(vec![Op::check_same(path, read.czxid, Some(read.aversion)), delete(path.as_str(), read)])
-            };
-            return Ok(znodes.iter().map(checked).collect());
-        }
-        let state = |stat: &Stat| (stat.czxid, stat.version, stat.aversion);
-        let present = self.present_stats(znodes.iter().map(|(path, _)| path.as_str()))?;
-        let checked = |((path, read), now): (&'a (String, Stat), Result<Stat, ErrorCode>)| {
-            if state(&now?) == state(read) {
-                Ok(vec![delete(path.as_str(), read)])
-            } else {
-                Err(ErrorCode::BAD_VERSION)
-            }
-        };
-        Ok(znodes.iter().zip(present).map(checked).collect())
+    /// Sends a `delete` that our leader applies only to the znode with this `czxid`. It cannot be part of a `multi`.
+    pub(super) fn submit_delete_of_same(&self, path: &str, version: i32, czxid: Zxid) -> Result<Ticket, Error> {
+        self.on_path("delete", path, |at| {
+            let request = PathVersionRequest { path: at.into(), version };
+            self.submit(OpCode::DELETE, None, &|out| {
+                request.encode(out);
+                SameZnode(czxid).encode(out);
+            })
+        })
     }
+
+    /// For a server without `checkStat`: deletes a znode if its `present` stat, after a `sync`, is as it was `read`.
+    fn submit_compared_delete(
+        &self,
+        path: &str,
+        read: &Stat,
+        present: Result<Stat, ErrorCode>,
+    ) -> Result<Ticket, Error> {
+        let state = |stat: &Stat| (stat.czxid, stat.version, stat.aversion);
+        match present {
+            Ok(now) if state(&now) == state(read) => self.submit_delete_of_same(path, read.version, read.czxid),
+            other => Err(Error::new("delete", None, other.err().unwrap_or(ErrorCode::BAD_VERSION))),
+        }
+    }
+}
+
+enum PendingDelete<'c> {
+    Multi(PendingMulti<'c>),
+    Single(Ticket),
+}
+
+impl PendingDelete<'_> {
+    fn wait(self) -> Result<(), Error> {
+        match self {
+            Self::Multi(multi) => multi.wait().map(drop),
+            Self::Single(ticket) => ticket.wait().map(drop).map_err(|kind| Error::new("delete", None, kind)),
+        }
+    }
+}
+
+fn checked_delete<'a>(path: &'a str, read: &Stat) -> [Op<'a>; 2] {
+    [Op::check_same(path, read.czxid, Some(read.aversion)), Op::delete(path, Some(read.version))]
 }
 
 /// At most this many bytes of a `multi` are for the deletion of this znode.
@@ -211,33 +234,38 @@ pub fn delete_bytes(client: &Client, path: &str) -> usize {
     CHECKED_DELETE_BYTES + 2 * (client.shared.servers.chroot.len() + path.len())
 }
 
-/// Deletes znodes in their order, each only if it still has the data and the ACL that go with its stat. That is one
-/// transaction if nothing has changed, so they must fit into one request. It goes on after a lost connection.
+/// Deletes znodes in their order, each only if it still has the data and the ACL that go with its stat. With Keeper's
+/// `checkStat`, that is one transaction if nothing has changed, so they must fit into one request. It goes on after a lost
+/// connection.
 ///
-/// Each znode is reported as deleted, or with `BAD_VERSION`, `NOT_EMPTY`, `NO_NODE` or `NO_AUTH`. Without Keeper's
-/// `checkStat`, a new ACL or a new znode with the same version can go unnoticed during the last round trip.
+/// Each znode is reported as deleted, or with `BAD_VERSION`, `NOT_EMPTY`, `NO_NODE` or `NO_AUTH`. Without `checkStat`, a new
+/// ACL can go unnoticed during the last round trip. Under an Apache leader, so can a new znode with the same version.
 pub fn delete_unchanged(
     client: &Client,
     mut znodes: &[(String, Stat)],
     mut report: impl FnMut(&str, Result<(), ErrorCode>),
 ) -> Result<(), Error> {
-    let deletes = client.retry(|| client.checked_deletes(znodes))?;
-    let ops: Vec<_> = deletes.iter().flatten().flatten().cloned().collect();
-    let failure = if ops.is_empty() { None } else { client.multi(&ops).err() };
-    let Some(failure) = failure else {
-        znodes.iter().zip(deletes).for_each(|((path, _), ops)| report(path, ops.map(drop)));
-        return Ok(());
-    };
-    let mut was_lost = failure.is_connection_loss();
+    let can_check = || client.server_has(Features::CHECK_STAT).map_err(|kind| Error::new("delete", None, kind));
+    let mut was_lost = false;
+    if !znodes.is_empty() && client.retry(can_check)? {
+        let ops: Vec<_> = znodes.iter().flat_map(|(path, read)| checked_delete(path, read)).collect();
+        let Err(failure) = client.multi(&ops) else {
+            znodes.iter().for_each(|(path, _)| report(path, Ok(())));
+            return Ok(());
+        };
+        was_lost = failure.is_connection_loss();
+    }
     client.retry(|| {
-        let deletes = client.checked_deletes(znodes)?;
-        let sent = deletes.iter().map(|ops| match ops {
-            Ok(ops) => client.submit_multi(ops),
-            Err(code) => Err(Error::new("delete", None, *code)),
+        let paths = znodes.iter().map(|(path, _)| path.as_str());
+        let mut present = if can_check()? { Vec::new() } else { client.present_stats(paths)? }.into_iter();
+        let multis: Vec<_> = znodes.iter().map(|(path, read)| checked_delete(path, read)).collect();
+        let sent = znodes.iter().zip(&multis).map(|((path, read), multi)| match present.next() {
+            None => client.submit_multi(multi).map(PendingDelete::Multi),
+            Some(present) => client.submit_compared_delete(path, read, present).map(PendingDelete::Single),
         });
         for ((path, _), pending) in znodes.iter().zip(pipelined(sent)) {
-            let outcome = match pending.and_then(PendingMulti::wait).map_err(|error| (error.code(), error)) {
-                Ok(_) => Ok(()),
+            let outcome = match pending.and_then(PendingDelete::wait).map_err(|error| (error.code(), error)) {
+                Ok(()) => Ok(()),
                 Err((Some(ErrorCode::NO_NODE), _)) if was_lost => Ok(()),
                 Err((Some(code @ (ErrorCode::BAD_VERSION | ErrorCode::NOT_EMPTY)), _)) => Err(code),
                 Err((Some(code @ (ErrorCode::NO_NODE | ErrorCode::NO_AUTH)), _)) => Err(code),
@@ -275,7 +303,7 @@ pub fn set_acls(
 }
 
 /// Runs ahead in an iterator that sends a request for each item.
-fn pipelined<T>(sent: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
+pub(super) fn pipelined<T>(sent: impl Iterator<Item = T>) -> impl Iterator<Item = T> {
     let (mut sent, mut in_flight) = (sent.fuse(), VecDeque::new());
     iter::from_fn(move || {
         in_flight.extend(sent.by_ref().take(IN_FLIGHT_MAX - in_flight.len()));

@@ -13,11 +13,11 @@ use zoo_core::wire::keeper::{FEATURE_FLAGS_PATH, Features, SubtreeRequest};
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::CreateRequest;
 
-use super::bulk::delete_bytes;
+use super::bulk::{delete_bytes, pipelined};
 use super::error::{Error, ErrorKind};
 use super::handle::Client;
 use super::multi::Op;
-use super::ops::{decode_data, decode_strings, none_if};
+use super::ops::{ANY_VERSION, decode_data, decode_strings, none_if};
 use super::walk::{Order, Plan, Walk};
 
 /// The default number of operations per multi, as in Apache's `ZKUtil.deleteInBatch`.
@@ -96,11 +96,11 @@ impl Client {
         }
     }
 
-    /// Lists a subtree, and deletes it with multis of up to `batch_len` znodes. After an error, a part of it may be gone.
+    /// Lists a subtree, and deletes it in batches of up to `batch_len` znodes. After an error, a part of it may be gone.
     /// With the extensions, this also works if a znode has more children than the server can list.
     ///
     /// It fails with [`ErrorCode::BAD_VERSION`] if a listed znode has been deleted and created again, and keeps the new
-    /// one. Without the extensions, that can go unnoticed during the last round trip.
+    /// one. Under an Apache leader, that can go unnoticed during the last round trip.
     pub fn delete_in_batches(&self, path: &str, batch_len: NonZeroUsize) -> Result<(), Error> {
         let all = loop {
             match self.list_subtree(path, None) {
@@ -133,18 +133,36 @@ impl Client {
     /// Deletes a batch from its end, unless one of its znodes or the `top` of the subtree has been created again.
     fn delete_found(&self, top: &Found, batch: &[Found], can_check: bool) -> Result<(), Error> {
         let asked = || iter::once(top).chain(batch.iter().rev());
-        let (stats, mut ops) = (self.present_stats(asked().map(|(path, _)| path.as_str()))?, Vec::new());
-        for (index, ((path, czxid), stat)) in asked().zip(stats).enumerate() {
+        let stats = self.present_stats(asked().map(|(path, _)| path.as_str()))?;
+        let mut present = Vec::new();
+        for (index, (found, stat)) in asked().zip(stats).enumerate() {
+            let (path, czxid) = found;
             match stat.and_then(|stat| if stat.czxid == *czxid { Ok(()) } else { Err(ErrorCode::BAD_VERSION) }) {
                 Err(ErrorCode::NO_NODE) => {}
                 Err(code) => return Err(Error::new("multi: delete", Some(path), code)),
-                Ok(()) => {
-                    ops.extend(can_check.then(|| Op::check_same(path, *czxid, None)));
-                    ops.extend((index > 0).then(|| Op::delete(path, None)));
-                }
+                Ok(()) => present.push((found, index > 0)),
             }
         }
+        if !can_check {
+            return self.delete_singly(present.into_iter().filter_map(|(found, is_due)| is_due.then_some(found)));
+        }
+        let mut ops = Vec::new();
+        for ((path, czxid), is_due) in present {
+            ops.push(Op::check_same(path, *czxid, None));
+            ops.extend(is_due.then(|| Op::delete(path, None)));
+        }
         if ops.is_empty() { Ok(()) } else { self.multi(&ops).map(drop) }
+    }
+
+    fn delete_singly<'a>(&self, znodes: impl Iterator<Item = &'a Found>) -> Result<(), Error> {
+        let sent = znodes.map(|(path, czxid)| (path, self.submit_delete_of_same(path, ANY_VERSION, *czxid)));
+        for (path, ticket) in pipelined(sent) {
+            match ticket?.wait() {
+                Ok(_) | Err(ErrorKind::Code(ErrorCode::NO_NODE)) => {}
+                Err(kind) => return Err(Error::new("multi: delete", Some(path), kind)),
+            }
+        }
+        Ok(())
     }
 
     /// Deletes children of a znode whose list is too large for the server, until less than a page is left. Returns whether it

@@ -179,15 +179,16 @@ fn create(context: &Context<'_>, path: &str, limits: &Track) -> Result<(), Failu
     }
     let (limits_at, stats_at) = (limits_path(path), stats_path(path));
     let merged = if create_unless_there(client, &limits_at, Some(limits))? {
-        let mut nothing = Track::default();
-        nothing.put(COUNT, 0);
-        nothing.put(BYTES, 0);
-        create_unless_there(client, &stats_at, Some(&nothing))?;
         None
     } else {
         let given = limits.0.iter().filter(|(_, limit)| **limit > -1);
         Some(change(client, &limits_at, |track| given.clone().for_each(|(key, limit)| track.put(key, *limit)))?)
     };
+    // Without this znode, the limits have no effect. An earlier attempt may have ended before it.
+    let mut nothing = Track::default();
+    nothing.put(COUNT, 0);
+    nothing.put(BYTES, 0);
+    create_unless_there(client, &stats_at, Some(&nothing))?;
     warn_if_exceeded(context, merged.as_ref().unwrap_or(limits), &stats_at)
 }
 

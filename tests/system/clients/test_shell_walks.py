@@ -10,12 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.system.clients.interposer import Interposer
 from tests.system.clients.test_shell_scripts import ALICE, EPHEMERAL, script, shell
 from tests.system.clients.test_shell_subtrees import last_request, renew
 from tests.system.lib import releases
 from tests.system.lib.client import OK, Client
 from tests.system.lib.clocks import DAY, Clock
-from tests.system.lib.commands import status
+from tests.system.lib.commands import status, zoo_server
 from tests.system.lib.frames import OPEN, READ, Op, create_body, multi_body, path_version, set_acl_body
 from tests.system.lib.servers import zoo_binary
 from tests.system.lib.wait import wait_for
@@ -206,6 +207,26 @@ def test_a_cleanup_spares_what_has_changed(server, kind, interpose):
     relay = interpose([Op.MULTI], "/a/acl", loses_reply=True)
     assert result(relay, "find", "/a", "-mindepth", "1", "-delete")["deleted"] == 7
     assert relay.has_acted.is_set() and client.children("/a") == []
+
+
+@pytest.mark.parametrize("words", [["find", "/jobs", "-delete"], ["deleteall", "/jobs"]], ids=["find", "deleteall"])
+def test_a_new_znode_is_spared_without_keepers_extensions(start_server, cleanup, words):
+    """They are also off while a voter is Apache's."""
+    server = start_server({"zoo.keeperExtensions": "false"})
+    client = Client(server)
+    create(server, ["/jobs", "/jobs/a"])
+    relay = Interposer(server, [Op.DELETE, Op.MULTI], "/jobs/a", lambda: renew(client, "/jobs/a"))
+    cleanup.callback(relay.close)
+    zoo_server("shell", "--server", relay.address, *words)
+    assert relay.has_acted.is_set() and client.exists("/jobs/a")
+
+
+def test_setquota_completes_an_interrupted_one(start_server):
+    server = start_server({"enforceQuota": "true"})
+    create(server, ["/team", "/zookeeper/quota/team"])
+    create(server, ["/zookeeper/quota/team/zookeeper_limits"], b"count=-1,bytes=-1=;countHardLimit=3")
+    script(server, "setquota -N 3 /team")
+    assert [Client(server).create(f"/team/{number}").err == OK for number in range(3)] == [True, True, False]
 
 
 def test_a_cleanup_names_what_it_may_not_delete(server):
