@@ -157,6 +157,20 @@ def test_the_trial_logs_in_and_leaves_no_session(new_ensemble, tmp_path):
     assert not any("authentication scheme" in member.log() for member in ensemble.members.values())
 
 
+@pytest.mark.namespaces
+def test_no_member_may_stop_right_after_a_silent_cut(new_ensemble):
+    ensemble = new_ensemble(network="namespaces", config={"tickTime": 20_000, "zoo.failover": 0})
+    leader = ensemble.start()
+    cut, other = set(ensemble.ids) - {leader}
+
+    def may_stop():
+        return zoo_server("status", "--can-stop", str(other), "--timeout", "2s", "--server", ensemble[leader].address).returncode == 0
+
+    ensemble.wait("all is well", may_stop)
+    ensemble.cut({cut}, {leader, other})
+    assert not may_stop()
+
+
 def test_no_report_grows_old_while_a_silent_server_is_waited_for(cleanup):
     answers = [b"Zookeeper version: 3.9.3\nZxid: 0x1\nMode: standalone\nNode count: 5\n"]
 

@@ -15,7 +15,7 @@ use zoo_runtime::client::HostPort;
 
 use super::args::StatusArgs;
 use super::failure::Failure;
-use super::survey::{Asked, Survey};
+use super::survey::{Asked, Survey, Tried};
 use super::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::columns::printable;
 use crate::common::connect::Credentials;
@@ -83,11 +83,12 @@ pub(super) fn run(args: &StatusArgs) -> Result<ExitCode, Failure> {
 fn judge(args: &StatusArgs, mut survey: Survey) -> Result<Outcome, String> {
     if !args.alone {
         let named = survey.asked.len();
+        let tried = if args.can_stop.is_some() { Tried::All } else { Tried::Apache };
         survey.explain_closed_ports();
-        survey.try_sessions(0);
+        survey.try_sessions(0, tried);
         survey.complete();
         if survey.asked.len() > named {
-            survey.try_sessions(named);
+            survey.try_sessions(named, tried);
             // The leader may be among the members that were found, and have another list.
             survey.complete();
         }

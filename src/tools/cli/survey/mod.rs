@@ -4,7 +4,7 @@
 //! |---|---|
 //! | this file | who is asked, and in which order |
 //! | `view` | what one server knows about its admin port and about the ensemble |
-//! | `trial` | whether writes get through Apache's servers |
+//! | `trial` | whether requests get through a member to its leader |
 //! | `admin` | runs an admin command on all members |
 
 pub(super) mod admin;
@@ -23,6 +23,7 @@ use zoo_runtime::admin::health::{Health, State, Warning};
 use zoo_runtime::admin::verdict::{Answer, Miss, Port, Report, Seen};
 use zoo_runtime::client::HostPort;
 
+pub(super) use self::trial::Tried;
 use self::view::{Server, parse_hosts};
 use crate::common::connect::{ConnectArgs, Credentials, ServerArgs};
 use crate::common::units::parse_timeout;
