@@ -254,10 +254,25 @@ def test_a_gap_is_logged_and_counted(start_server):
     assert restore(Client(server), 1, persistent=["/app"]) == [(CREATED, "/app"), (CHILDREN, "/app")]
     assert scrape(server).value("zoo_watch_catch_ups_incomplete_total") == 0
     _, *events = restore(client, 1, recursive=["/app"])
-    assert 5_000 < len(events) < 10_000
-    assert events == [(CREATED, f"/app/{number:0500}") for number in range(10_000 - len(events), 10_000)]
+    assert events == [(CREATED, f"/app/{number:0500}") for number in range(10_000)]
     assert int(logs.wait_event(server, INCOMPLETE)["session"], 16) == client.session
     assert scrape(server).value("zoo_watch_catch_ups_incomplete_total") == 1
+
+
+def test_after_a_gap_the_tree_tells_what_has_changed(start_server):
+    server = start_server(config={"zoo.memory": "256m"} | metrics_keys())
+    writer = Client(server)
+    create(writer, "/flag", "/gone", "/cached", "/cached/a", "/cached/same", "/cached/a/deep", "/app")
+    create(writer, "/app/closed", acls=SECRET)
+    create(log_in(writer), "/app/closed/name")
+    seen = writer.last_zxid
+    change(writer, "/flag", "/cached/a/deep", "/app/closed/name")
+    create(writer, "/app/new")
+    delete(writer, "/gone")
+    fill(writer, "/noise", 10_000, name="{:0500}")
+    assert restore(Client(server), seen, persistent=["/flag"], recursive=["/cached"]) == [(CHANGED, "/cached/a/deep"), (CHANGED, "/flag")]
+    assert scrape(server).value("zoo_watch_catch_ups_incomplete_total") == 0, "no child has come or gone there"
+    assert restore(Client(server), seen, persistent=["/gone"], recursive=["/app"]) == [(DELETED, "/gone"), (CREATED, "/app/new")]
 
 
 @pytest.mark.full

@@ -4,6 +4,9 @@
 //! Clients do not advance their zxid with events, so an idle one names a zxid from long ago. A replay of the history
 //! would tell it "deleted" of a znode that exists. An event that is true now can safely arrive twice.
 //!
+//! If the recent changes do not reach back far enough, the catch-up also walks the watched subtrees. Their stats show
+//! every creation and every new value. Only the name of a deleted znode can be lost.
+//!
 //! A catch-up is a read like a long list: it takes effect in one version, runs in slices, and later events wait behind it.
 
 use std::cmp::Reverse;
@@ -16,10 +19,11 @@ use smallvec::SmallVec;
 use super::{Answer, NO_ZXID, Outcome, Refusal};
 use crate::ids::Zxid;
 use crate::pipeline::acl::CheckCache;
-use crate::tree::{AclEntry, SharedStr, View, split_path};
+use crate::tree::{AclEntry, Portion, SharedStr, View, Znode, split_path};
 use crate::watch::{UncheckedWatch, WatchList};
 use crate::wire::acl::{Id, Perms};
 use crate::wire::error_code::ErrorCode;
+use crate::wire::path::is_valid as is_valid_path;
 use crate::wire::watch_event::{EventType, put_event_frame};
 
 /// The work of matching a change besides its path, in the unit of slices: listing one byte.
@@ -27,6 +31,9 @@ const MATCH_WORK: usize = 8;
 
 /// The work of deriving or encoding an event besides its path. Also about its memory in bytes.
 const EVENT_WORK: usize = 64;
+
+/// The work of looking up a znode in a walk, besides its path.
+const VISIT_WORK: usize = 32;
 
 /// Looking at this many znodes takes about a twentieth of the time of a search through all recent changes.
 const INSPECTED_MAX: usize = 1000;
@@ -67,20 +74,46 @@ impl Scope {
             }
         }
         paths.sort_unstable();
+        paths.dedup();
         prefixes.sort_unstable();
         prefixes.dedup_by(|inner, outer| inner.starts_with(outer.as_str()));
         Self { paths, prefixes }
     }
 
     fn covers(&self, path: &str) -> bool {
+        self.is_below_recursive(path) || self.names(path)
+    }
+
+    fn is_below_recursive(&self, path: &str) -> bool {
         let before = &self.prefixes[..self.prefixes.partition_point(|prefix| prefix.as_str() <= path)];
-        before.last().is_some_and(|prefix| path.starts_with(prefix.as_str())) || self.names(path)
+        before.last().is_some_and(|prefix| path.starts_with(prefix.as_str()))
+    }
+
+    fn covers_children_of(&self, path: &str) -> bool {
+        self.is_below_recursive(&format!("{path}/"))
     }
 
     /// Whether a watch has exactly this path.
     fn names(&self, path: &str) -> bool {
         self.paths.binary_search_by(|watched| (**watched).cmp(path)).is_ok()
     }
+}
+
+/// What a catch-up does next.
+enum Stage {
+    /// It has searched this many of the recent changes.
+    Searching(usize),
+    Walking(Walk),
+    Encoding,
+}
+
+/// A walk through the watched subtrees. Each watched path begins one, so that a closed znode above it does not matter.
+#[derive(Default)]
+struct Walk {
+    /// How many of the watched paths were visited.
+    roots: usize,
+    /// The znodes whose children remain to be visited, each with its next portion of them.
+    parents: Vec<(SharedStr, usize)>,
 }
 
 /// A catch-up in progress.
@@ -92,8 +125,7 @@ pub(super) struct CatchUp {
     seen: Zxid,
     /// After a login, the identities from before it. The client already has the events that those may see.
     former: Option<(Arc<[Id<'static>]>, CheckCache)>,
-    /// How many of the recent changes were searched, or `None` when the search has ended.
-    searched: Option<usize>,
+    stage: Stage,
     /// Whether [`Self::is_unchanged`] was asked.
     is_inspected: bool,
     events: BTreeMap<Subject, EventType>,
@@ -117,7 +149,7 @@ impl CatchUp {
             bytes: watches.iter().map(|watch| 3 * (size_of::<UncheckedWatch>() + watch.path.len())).sum(),
             unset: watches,
             former: former.map(|identities| (identities, CheckCache::default())),
-            searched: Some(0),
+            stage: Stage::Searching(0),
             is_inspected: false,
             events: BTreeMap::new(),
             deleted: BTreeMap::new(),
@@ -136,23 +168,28 @@ impl CatchUp {
     /// Appends all events if that takes little `work`. Otherwise it has no effect, so that the request can still wait.
     pub(super) fn try_at_once(&mut self, answer: &mut Answer<'_>, work: usize, out: &mut Vec<u8>) -> Option<Outcome> {
         let bytes = self.bytes;
-        self.search(answer, work);
-        if self.searched.is_none() {
+        self.stage = self.search(answer, 0, work);
+        if matches!(self.stage, Stage::Encoding) {
             return self.resume(answer, usize::MAX, out);
         }
-        self.searched = Some(0);
+        self.stage = Stage::Searching(0);
         (self.events, self.deleted) = Default::default();
         self.bytes = bytes;
         None
     }
 
     /// Does one slice of `work`. Returns the outcome once `out` has all events. Each call must see the same version.
-    pub(super) fn resume(&mut self, answer: &mut Answer<'_>, mut work: usize, out: &mut Vec<u8>) -> Option<Outcome> {
+    pub(super) fn resume(&mut self, answer: &mut Answer<'_>, work: usize, out: &mut Vec<u8>) -> Option<Outcome> {
         mem::take(&mut self.unset).iter().for_each(|watch| self.set_watch(answer, watch));
-        if self.searched.is_some() {
-            self.search(answer, work);
-            return None;
-        }
+        self.stage = match mem::replace(&mut self.stage, Stage::Encoding) {
+            Stage::Searching(skipped) => self.search(answer, skipped, work),
+            Stage::Walking(walk) => self.walk(answer, walk, work),
+            Stage::Encoding => return self.encode(work, out),
+        };
+        None
+    }
+
+    fn encode(&mut self, mut work: usize, out: &mut Vec<u8>) -> Option<Outcome> {
         while let Some((subject, event)) = self.events.pop_first() {
             let (Subject::Missing(Reverse(path)) | Subject::Znode(path) | Subject::Children(path)) = subject;
             put_event_frame(out, event, &path, NO_ZXID);
@@ -184,13 +221,13 @@ impl CatchUp {
         }
     }
 
-    /// Searches the next recent changes.
-    fn search(&mut self, answer: &Answer<'_>, mut work: usize) {
-        let (Some(recent), Some(skipped)) = (answer.view.recent_changes(), self.searched.take()) else { return };
+    /// Searches the recent changes after the first `skipped`.
+    fn search(&mut self, answer: &Answer<'_>, skipped: usize, mut work: usize) -> Stage {
+        let Some(recent) = answer.view.recent_changes() else { return Stage::Encoding };
         // The stat of a watched znode tells all about that znode.
         let is_readable = |path: &str| answer.find_readable(path).is_ok();
         if skipped == 0 && self.scope.prefixes.is_empty() && self.scope.paths.iter().all(|path| is_readable(path)) {
-            return;
+            return Stage::Encoding;
         }
         let seen = self.seen;
         // The first slice is cheaper than that question, and usually the only one.
@@ -208,13 +245,86 @@ impl CatchUp {
                 work = work.saturating_sub(EVENT_WORK + change.path.len() + looked_up);
             }
             if work == 0 {
-                self.searched = Some(searched);
-                return;
+                return Stage::Searching(searched);
             }
         }
-        if recent.complete_after() > seen {
-            self.gap = Some(Refusal::RecentChanges);
+        let has_gap = recent.complete_after() > seen && !is_idle;
+        if has_gap { Stage::Walking(Walk::default()) } else { Stage::Encoding }
+    }
+
+    /// Visits the next watched znodes.
+    fn walk(&mut self, answer: &Answer<'_>, mut walk: Walk, work_max: usize) -> Stage {
+        let mut work = 0;
+        let mut children = Portion::new();
+        while work < work_max {
+            if let Some((parent, portion)) = walk.parents.pop() {
+                let znode = answer.view.znode(&parent).expect("each slice sees the same version");
+                let listing = answer.view.list_children(znode);
+                listing.read(portion, &mut children);
+                work += VISIT_WORK + parent.len();
+                walk.parents.extend((portion + 1 < listing.portions()).then_some((parent, portion + 1)));
+                for path in answer.view.prefetching(children.iter().map(|path| &***path)) {
+                    if !self.scope.names(path) {
+                        let child = answer.view.znode(path).expect("a listed child exists");
+                        work += self.visit(answer, child, &mut walk);
+                    }
+                }
+            } else if let Some(path) = self.scope.paths.get(walk.roots).cloned() {
+                walk.roots += 1;
+                work += match answer.view.znode(&path) {
+                    Some(znode) => self.visit(answer, znode, &mut walk),
+                    None => self.visit_missing(answer, &path),
+                };
+            } else {
+                return Stage::Encoding;
+            }
         }
+        Stage::Walking(walk)
+    }
+
+    /// Adds the event that the stat of a watched znode calls for, and queues its children. Returns the work.
+    fn visit(&mut self, answer: &Answer<'_>, znode: &Znode, walk: &mut Walk) -> usize {
+        let path = znode.path();
+        let stat = znode.persisted();
+        let mut work = VISIT_WORK + path.len();
+        if !may_read(answer, answer.acl_of(znode)) {
+            return work;
+        }
+        if stat.mzxid > self.seen {
+            self.examine(answer, path, None);
+            work += EVENT_WORK + self.ancestors(path).map(str::len).sum::<usize>();
+        }
+        let has_other_children = stat.pzxid > self.seen;
+        if (has_other_children || znode.num_children() > 0) && self.scope.covers_children_of(path) {
+            if has_other_children {
+                // A child may have been deleted, and nothing has its name.
+                self.gap = Some(Refusal::RecentChanges);
+            }
+            walk.parents.push((path.clone(), 0));
+        }
+        work
+    }
+
+    /// Reports a watched path as deleted, unless the nearest znode above it proves that it was missing all along.
+    fn visit_missing(&mut self, answer: &Answer<'_>, path: &str) -> usize {
+        let mut work = VISIT_WORK;
+        let mut nearest = None;
+        // From the root on, because a client can name a path that is far deeper than the tree.
+        for (end, _) in path.match_indices('/') {
+            work += VISIT_WORK + end;
+            let Some(znode) = answer.view.znode(&path[..end.max(1)]) else { break };
+            nearest = Some(znode);
+        }
+        // An answer that depended on a closed znode's stat would tell the client something about it.
+        let may_have_lost =
+            |znode: &Znode| znode.persisted().pzxid > self.seen || !may_read(answer, answer.acl_of(znode));
+        if nearest.is_some_and(may_have_lost) && is_valid_path(path) {
+            self.add(EventType::NodeDeleted, path);
+            if self.scope.covers_children_of(path) {
+                self.gap = Some(Refusal::RecentChanges);
+            }
+        }
+        work
     }
 
     /// Whether the stats of a few znodes prove that nothing watched has changed. A deletion shows in the parent's `pzxid`.
@@ -250,8 +360,6 @@ impl CatchUp {
     }
 
     /// The ACLs that must all allow an event: the znode's `own`, and those that a client needs to find its name.
-    ///
-    /// A live event needs only the first. But any client can name an old zxid, and so ask for the names of the past.
     fn guards<'g>(&'g self, answer: &Answer<'g>, path: &str, own: &'g Arc<AclEntry>) -> Guards<'g> {
         let acls_of = |path: &str| [answer.view.znode(path).map(|znode| answer.acl_of(znode)), self.deleted.get(path)];
         iter::once(own).chain(self.ancestors(path).flat_map(acls_of).flatten()).collect()
