@@ -38,7 +38,45 @@ pub struct MemoryPlan {
     pub upload_margin: u64,
 }
 
+/// What an empty server takes.
+const BASE_BYTES: u64 = 16 << 20;
+
+/// The shares of the plan cover requests of this size.
+const REQUEST_BYTES_COVERED: u64 = 2 << 20;
+
+/// The copies of one write that a server can hold at a time: in its shard, its record, the tree, the log and a snapshot.
+const WRITE_COPIES: u64 = 8;
+
+/// The copies that each further shard adds, while it receives a write of its own.
+const SHARD_COPIES: u64 = 3;
+
 impl MemoryPlan {
+    /// The size of the largest request that a server with this limit can carry.
+    pub const fn request_bytes_max(limit: u64) -> u64 {
+        limit.saturating_sub(BASE_BYTES) / 10
+    }
+
+    /// How many shards may receive such requests at once. The further ones share a tenth of the limit.
+    pub const fn shards_for_requests(limit: u64, request_bytes: u64) -> u64 {
+        if request_bytes <= REQUEST_BYTES_COVERED { u64::MAX } else { 1 + limit / 10 / (SHARD_COPIES * request_bytes) }
+    }
+
+    /// The tree's quota, so that the copies of such a request fit beside it. The tree takes up to half as much again
+    /// as it counts.
+    pub fn quota_beside_requests(&self, request_bytes: u64) -> u64 {
+        if request_bytes <= REQUEST_BYTES_COVERED {
+            return self.quota;
+        }
+        let left = self.ceiling.saturating_sub(WRITE_COPIES * request_bytes);
+        // The limit may have been lowered since the start.
+        self.quota.min(left / 3 * 2).max(self.quota / 8)
+    }
+
+    /// Replaces `release_margin`, so that the copies of such a request do not come on top of freed ones.
+    pub const fn release_margin_beside_requests(&self, request_bytes: u64) -> u64 {
+        self.release_margin + if request_bytes <= REQUEST_BYTES_COVERED { 0 } else { WRITE_COPIES * request_bytes }
+    }
+
     /// The shares of a process that may use `limit` bytes.
     #[must_use]
     pub fn of(limit: u64) -> Self {

@@ -4,6 +4,7 @@
 
 pub mod admin;
 pub mod client;
+pub mod current;
 pub mod datadir;
 pub mod monitor;
 pub mod os;

@@ -37,7 +37,7 @@ pub fn options(plan: &Plan, server: usize) -> EnsembleOptions {
         zab: zab::Settings {
             tick_ms: plan.tick_ms,
             init_limit: INIT_LIMIT,
-            sync_limit: SYNC_LIMIT,
+            sync_limit: if plan.patient == Some(server) { 3 * SYNC_LIMIT } else { SYNC_LIMIT },
             epoch_wait_max_ms: None,
             failover_ms: plan.failover_ms,
             force_snapshot_sync: plan.force_snapshot_sync,

@@ -92,5 +92,11 @@ fn with_first_write(bytes: &[u8], copies: usize) -> Vec<u8> {
 fn without_changes(sub_batch: &SubBatch) -> SubBatch {
     let mut replies = sub_batch.replies.clone();
     replies.iter_mut().flatten().for_each(|reply| reply.changes_before = 0);
-    SubBatch { version: sub_batch.version.clone(), changes: Vec::new(), replies, frames: sub_batch.frames.clone() }
+    SubBatch {
+        version: sub_batch.version.clone(),
+        changes: Vec::new(),
+        replaced_acls: Vec::new(),
+        replies,
+        frames: sub_batch.frames.clone(),
+    }
 }

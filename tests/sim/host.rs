@@ -246,13 +246,19 @@ impl Host {
         }
     }
 
-    fn tampered(&mut self, SubBatch { version, changes, replies, frames }: &SubBatch) -> SubBatch {
+    fn tampered(&mut self, SubBatch { version, changes, replaced_acls, replies, frames }: &SubBatch) -> SubBatch {
         let mut replies = replies.clone();
         replies.iter_mut().for_each(|replies| replies.retain(|reply| !self.loses(reply)));
         if self.sabotage == Some(Sabotage::EventAfterRead) {
             replies.iter_mut().flatten().for_each(|reply| reply.changes_before = 0);
         }
-        SubBatch { version: version.clone(), changes: changes.clone(), replies, frames: frames.clone() }
+        SubBatch {
+            version: version.clone(),
+            changes: changes.clone(),
+            replaced_acls: replaced_acls.clone(),
+            replies,
+            frames: frames.clone(),
+        }
     }
 
     fn loses(&mut self, reply: &Reply) -> bool {

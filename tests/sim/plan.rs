@@ -317,6 +317,8 @@ pub struct Plan {
     pub tick_ms: u32,
     /// How long a leader may be silent. With 0, the members wait for `syncLimit`, like Apache's.
     pub failover_ms: u32,
+    /// The server whose `syncLimit` is three times that of the others.
+    pub patient: Option<usize>,
     /// The preferred leaders in each server's configuration. A server beyond the end of the list has none.
     pub preferred: Vec<Vec<usize>>,
     /// The duration of the fault phase.
@@ -428,6 +430,7 @@ impl Plan {
             doubles: 0,
             tick_ms: 200,
             failover_ms: 100,
+            patient: None,
             preferred: Vec::new(),
             faulty_for: 0,
             fault_every: 1_000_000,

@@ -32,6 +32,7 @@
 
 mod invariants;
 mod listening;
+mod other_lists;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -652,7 +653,9 @@ impl Election {
         match notification.state {
             ServerState::Looking => self.count_looking(now, from, vote),
             ServerState::Following | ServerState::Leading if self.is_silent(vote.leader) => {}
-            ServerState::Following | ServerState::Leading => self.count_established(now, from, vote),
+            ServerState::Following | ServerState::Leading => {
+                self.count_established(now, from, vote, notification.config.as_deref())
+            }
             ServerState::Observing => self.count_observing(now, from, vote),
         }
     }
@@ -777,7 +780,7 @@ impl Election {
     }
 
     /// Counts the vote of a server that already has a leader (`receivedFollowingNotification`).
-    fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote) {
+    fn count_established(&mut self, now: Instant, from: ServerId, vote: Vote, list: Option<&str>) {
         if vote.election_epoch == self.round {
             // Like Apache, store the vote as version 0, the old notification format. `agrees_with` then ignores the
             // epoch when it compares this vote with a new-format vote from a server that already has a leader. Only the
@@ -793,7 +796,8 @@ impl Election {
         // follow the same leader can therefore form a quorum even if their rounds differ (ZOOKEEPER-1732).
         self.established.insert(from, vote);
         let supporters = self.supporters(&self.established, &vote);
-        if self.has_quorum_to_join(&supporters) && self.check_leader(&self.established, &vote) {
+        let has_quorum = self.has_quorum_to_join(&supporters) || self.completes_quorum(&supporters, list);
+        if has_quorum && self.check_leader(&self.established, &vote) {
             self.round = vote.election_epoch;
             self.decide(vote, &supporters);
             return;

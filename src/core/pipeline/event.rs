@@ -1,6 +1,7 @@
 //! Determines which clients are notified of a tree change.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::acl::{self, CheckCache, FEW_IDENTITIES};
 use super::auth;
@@ -25,7 +26,8 @@ pub const fn tables_of(change: &Change) -> Tables {
 }
 
 /// Whether a client with these identities may be notified of a change. The client needs READ permission on the znode
-/// (CVE-2024-23944). A one-shot watch is consumed even if the client is not notified.
+/// (CVE-2024-23944). A one-shot watch is consumed even if the client is not notified. For a recursive watch, the shard
+/// also checks the znodes above.
 pub fn may_notify(change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
     change.acl.as_ref().is_none_or(|acl| acl_allows_event(acl, identities, options))
 }
@@ -36,21 +38,24 @@ pub fn acl_allows_event(acl: &AclEntry, identities: &[Id<'_>], options: &auth::O
     acl::check(acl, Perms::READ, identities, options).is_ok()
 }
 
-/// A cache for the results of [`may_notify`], which decides whether a client may be notified of a change. Results are
+/// A cache for the results of [`acl_allows_event`]. Results are
 /// cached only for clients with many identities.
 #[derive(Default)]
 pub struct AclCache(BTreeMap<Watcher, CheckCache>);
 
 impl AclCache {
-    /// Whether `watcher` may be notified of `change`. Results are cached per watcher, so every call for the same
+    /// Whether `watcher` may read a znode with this ACL. Results are cached per watcher, so every call for the same
     /// watcher must pass the same `identities`.
-    pub fn check(&mut self, watcher: Watcher, change: &Change, identities: &[Id<'_>], options: &auth::Options) -> bool {
+    pub fn check(
+        &mut self,
+        watcher: Watcher,
+        acl: &Arc<AclEntry>,
+        identities: &[Id<'_>],
+        options: &auth::Options,
+    ) -> bool {
         if identities.len() <= FEW_IDENTITIES {
-            return may_notify(change, identities, options);
+            return acl_allows_event(acl, identities, options);
         }
-        change
-            .acl
-            .as_ref()
-            .is_none_or(|acl| self.0.entry(watcher).or_default().check(acl, Perms::READ, identities, options).is_ok())
+        self.0.entry(watcher).or_default().check(acl, Perms::READ, identities, options).is_ok()
     }
 }

@@ -14,6 +14,8 @@ pub(super) enum Limit {
     /// The volume of the log has no room for a transaction of this many bytes.
     Disk(usize),
     Quota(Exceeded),
+    /// This parent has used all its sequence numbers.
+    Sequence(String),
 }
 
 /// The beginning of a path, which can have a megabyte.
@@ -98,6 +100,12 @@ impl Pipeline {
                 target: "storage",
                 %session, client, path = first_path(), bytes,
                 "a write needs more than half of the free disk space, refusing it; free disk space"
+            ),
+            Limit::Sequence(parent) => tracing::error!(
+                target: "client",
+                %session, client, path = shown(parent),
+                "a znode has used all its sequence numbers, refusing a sequential create; delete the znode and create it \
+                 again, or let the clients use another one"
             ),
             Limit::Quota(Exceeded { subject, is_bytes, is_hard, usage, limit }) => {
                 let path = shown(subject);

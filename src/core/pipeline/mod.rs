@@ -272,6 +272,8 @@ pub struct Pipeline {
     /// new configuration in `reconfigured`.
     quorum: Option<QuorumView>,
     reconfigured: Option<Arc<Membership>>,
+    /// See [`Self::take_premature`].
+    premature: Option<Box<Membership>>,
     digest_mismatches: u64,
     /// Whether the installed state may include effects of transactions after its zxid. See [`Pipeline::begin_fuzzy`].
     is_fuzzy: bool,
@@ -305,6 +307,7 @@ impl Pipeline {
             awaited: BTreeMap::new(),
             quorum: None,
             reconfigured: None,
+            premature: None,
             digest_mismatches: 0,
             is_fuzzy: false,
             memory_quota: u64::MAX,

@@ -222,6 +222,7 @@ impl<'p> Prep<'p> {
         let parent = self.lookup(parent_path).ok_or(ErrorCode::NO_NODE)?;
         self.check_acl(parent.acl, Perms::CREATE)?;
         let path: Cow<'a, str> = if mode.is_sequential() {
+            self.check_sequence(parent_path, parent.cversion)?;
             Cow::Owned(sequential(&request.path, parent.cversion))
         } else {
             request.path.clone()
@@ -275,6 +276,14 @@ impl<'p> Prep<'p> {
             self.set_pending(&path, Some(created));
         }
         Ok(Txn::Create(CreateTxn { path, data: request.data, acl, kind, parent_cversion }))
+    }
+
+    /// The counter stays at its maximum, so that number could be given again.
+    fn check_sequence(&self, parent_path: &str, counter: i32) -> Result<(), ErrorCode> {
+        if counter == i32::MAX {
+            return Err(self.refuse(Limit::Sequence(parent_path.to_owned()), ErrorCode::BAD_ARGUMENTS));
+        }
+        Ok(())
     }
 
     /// Validates a `delete` request and creates its transaction.

@@ -50,6 +50,23 @@ impl Pipeline {
         self.reconfigured.take()
     }
 
+    /// The configuration that the last request has asked for, if it has failed only because too few of its servers are
+    /// synchronized.
+    pub const fn take_premature(&mut self) -> Option<Box<Membership>> {
+        self.premature.take()
+    }
+
+    /// See [`Tree::take_replaced_acl`](crate::tree::Tree::take_replaced_acl).
+    #[inline]
+    pub const fn take_replaced_acl(&mut self) -> Option<crate::tree::ReplacedAcl> {
+        self.tree.take_replaced_acl()
+    }
+
+    /// See [`Tree::has_had_closed_acl`](crate::tree::Tree::has_had_closed_acl).
+    pub const fn has_had_closed_acl(&self) -> bool {
+        self.tree.has_had_closed_acl()
+    }
+
     pub(super) fn reconfig(
         &mut self,
         now: WallTime,
@@ -76,8 +93,14 @@ impl Pipeline {
             (Ok(()), true) => {
                 let quorum = quorum.expect("the leader provides its quorum view before a reconfig is processed");
                 // The new configuration's version is the zxid that this transaction will get.
-                changed(&quorum, &wish, Zxid(self.zxid.0 + 1))
-                    .and_then(|changed| prep.check_config_acl().map(|()| changed).map_err(|err| (err, None)))
+                changed(&quorum, &wish, Zxid(self.zxid.0 + 1)).and_then(|changed| {
+                    let access = prep.check_config_acl();
+                    if let Err(rejection) = check_synced(&quorum, &changed) {
+                        self.premature = access.is_ok().then(|| Box::new(changed));
+                        return Err(rejection);
+                    }
+                    access.map(|()| changed).map_err(|err| (err, None))
+                })
             }
         };
         let prepared = prepared.map(|membership| (membership.to_text(), membership)).and_then(|(text, membership)| {
@@ -108,7 +131,7 @@ impl Pipeline {
 /// The error for the client, and any details for the log.
 type Rejection = (ErrorCode, Option<String>);
 
-/// Returns the requested configuration if it is valid and can be proposed now.
+/// Returns the requested configuration if it is valid, and no other change is under way.
 fn changed(quorum: &QuorumView, wish: &ReconfigRequest<'_>, zxid: Zxid) -> Result<Membership, Rejection> {
     if quorum.is_pending {
         return Err((ErrorCode::RECONFIG_IN_PROGRESS, None));
@@ -120,14 +143,19 @@ fn changed(quorum: &QuorumView, wish: &ReconfigRequest<'_>, zxid: Zxid) -> Resul
         Some(members) => Change::All(members),
         None => Change::Some { joining: wish.joining.as_deref(), leaving: wish.leaving.as_deref() },
     };
-    let changed = quorum.newest.changed(&change, zxid.0, quorum.rules).map_err(|refused| match refused {
+    quorum.newest.changed(&change, zxid.0, quorum.rules).map_err(|refused| match refused {
         ChangeRefused::Arguments(why) => (ErrorCode::BAD_ARGUMENTS, Some(why)),
         ChangeRefused::Number(why) => (ErrorCode::MARSHALLING_ERROR, Some(why)),
-    })?;
+    })
+}
+
+fn check_synced(quorum: &QuorumView, changed: &Membership) -> Result<(), Rejection> {
     if !changed.contains_quorum(quorum.synced.iter().copied()) {
         let synced = text::list(quorum.synced.iter().map(|server| server.0));
-        let why = format!("the synced servers ({synced}) are not a quorum of the new configuration");
+        let why = format!(
+            "the synced servers ({synced}) are not a quorum of the new configuration; try again once its new servers serve"
+        );
         return Err((ErrorCode::NEW_CONFIG_NO_QUORUM, Some(why)));
     }
-    Ok(changed)
+    Ok(())
 }

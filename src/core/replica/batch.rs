@@ -12,7 +12,7 @@ use std::ops::Range;
 
 use crate::ids::SessionId;
 use crate::time::Instant;
-use crate::tree::{Change, Version};
+use crate::tree::{Change, ReplacedAcl, Version};
 use crate::wire::connect::Password;
 
 use super::close_reason::CloseReason;
@@ -45,6 +45,8 @@ pub struct SubBatch {
     pub version: Version,
     /// The changes that the sub-batch's writes made, in order.
     pub changes: Vec<Change>,
+    /// The ACLs that they replaced, in order, each with the number of changes before that.
+    pub replaced_acls: Vec<(usize, ReplacedAcl)>,
     /// The responses to the writes, in one list per shard. Each list is in the order of the writes.
     pub replies: Vec<Vec<Reply>>,
     /// The encoded response frames. The entries of `replies` point into this buffer.

@@ -13,6 +13,7 @@
 
 use super::common::Common;
 use crate::memory_plan::MemoryPlan;
+use crate::pipeline;
 use crate::tree::ZNODE_BYTES;
 
 /// Memory use is measured again when the log has gained the free memory divided by this number, within bounds. Each
@@ -27,9 +28,19 @@ pub fn could_hold(limit: u64, znodes: u64, data_bytes: u64) -> bool {
     data_bytes + znodes * ZNODE_BYTES <= ceiling(limit)
 }
 
-/// The quota of a server with a memory `limit`, unless the operator has `configured` another one.
-pub fn quota(configured: Option<u64>, limit: u64) -> u64 {
-    configured.unwrap_or_else(|| MemoryPlan::of(limit).quota)
+/// The quota of a server with a memory `limit`, unless the operator has configured another one.
+pub fn quota(options: &pipeline::Options, limit: u64) -> u64 {
+    options.memory_quota.unwrap_or_else(|| MemoryPlan::of(limit).quota_beside_requests(request_bytes(options)))
+}
+
+/// With less free memory than this, the allocator should return its free pages at once.
+pub(super) fn release_margin(options: &pipeline::Options, limit: u64) -> u64 {
+    MemoryPlan::of(limit).release_margin_beside_requests(request_bytes(options))
+}
+
+/// A transaction may be twice as long as a request.
+const fn request_bytes(options: &pipeline::Options) -> u64 {
+    options.txn_bytes_max as u64 / 2
 }
 
 /// The resident bytes above which a server with a memory `limit` is about to run out.
@@ -69,7 +80,7 @@ impl Memory {
         (self.log_bytes, self.free) = (log_bytes, free);
         common.snapshots_mut().note_memory(data, free);
         let pipeline = common.pipeline_mut();
-        pipeline.set_memory_quota(quota(pipeline.options().memory_quota, limit));
+        pipeline.set_memory_quota(quota(pipeline.options(), limit));
         pipeline.set_headroom(usize::try_from(ceiling(limit).saturating_sub(used)).unwrap_or(usize::MAX));
         free < MemoryPlan::of(limit).learner_margin
     }

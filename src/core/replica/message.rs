@@ -67,7 +67,12 @@ pub enum ShardItem {
         since: Instant,
     },
     /// Confirms a disconnect for [`CloseReason::Evicted`], even if the connection had ended before.
-    Evicted(ConnectionId),
+    Evicted {
+        /// The connection.
+        connection: ConnectionId,
+        /// Whether it was open until now.
+        was_open: bool,
+    },
 }
 
 /// The handshake of a connection.
@@ -369,6 +374,8 @@ pub struct HistoryReport {
     /// Whether a leader was elected, and has not answered this member on its quorum port. On that leader: whether it has no
     /// learner.
     pub lacks_link: bool,
+    /// Whether the leader lets this server wait, because no voter lists it.
+    pub is_unlisted: bool,
 }
 
 /// A learner as its leader sees it.

@@ -13,7 +13,7 @@ use super::session_end::{NotEnded, SessionEnd};
 use super::standalone::Standalone;
 use super::ticks::Ticks;
 use super::transfer::{Transfer, TransferRefused};
-use crate::ids::Zxid;
+use crate::ids::{SessionId, Zxid};
 use crate::metrics::Metrics;
 use crate::pipeline::Pipeline;
 use crate::storage::archive::Committed;
@@ -159,9 +159,25 @@ impl Replica {
         self.common.set_now(now);
         let is_serving = !self.serving_state().is_leaderless();
         end.advance(&mut self.common, is_serving, |common, session| match &mut self.mode {
-            Mode::Standalone(standalone) => standalone.end_session(common, session),
+            Mode::Standalone(standalone) => {
+                standalone.end_session(common, session);
+                Ok(())
+            }
             Mode::Member(member) => member.end_session(common, session),
         })
+    }
+
+    /// With less free memory than this, the allocator should return its free pages at once.
+    pub fn release_margin(&self, limit: u64) -> u64 {
+        super::memory::release_margin(self.common.pipeline().options(), limit)
+    }
+
+    /// Whether the session exists. `None` if this server cannot know, because it has no leader or sessions can be local.
+    pub fn has_session(&self, session: SessionId) -> Option<bool> {
+        let pipeline = self.common.pipeline();
+        let exists = pipeline.is_local(session) || pipeline.sessions().timeout_ms(session).is_some();
+        let may_be_elsewhere = self.serving_state().is_leaderless() || pipeline.creates_local_sessions();
+        (exists || !may_be_elsewhere).then_some(exists)
     }
 
     /// Whether this server leads, and is passing its leadership on.
@@ -243,7 +259,13 @@ impl Replica {
                     Mode::Standalone(standalone) => standalone.touch(&mut self.common, connection, session, at),
                     Mode::Member(member) => member.touch(&mut self.common, connection, session, at),
                 },
-                ShardItem::Evicted(connection) => self.common.note_evicted(connection),
+                ShardItem::Evicted { connection, was_open } => {
+                    if let (Some(session), Mode::Member(member)) =
+                        (self.common.note_evicted(connection), &mut self.mode)
+                    {
+                        member.note_evicted(session, was_open);
+                    }
+                }
                 ShardItem::Resuming { session, password, timeout_ms, since } => {
                     let now = self.common.now().instant;
                     self.common.pipeline_mut().touch_resuming(session, &password, timeout_ms, since, now);

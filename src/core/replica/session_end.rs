@@ -37,6 +37,11 @@ pub enum NotEnded {
     Unknown,
     #[error("this server has no leader; try again after the election")]
     NoLeader,
+    #[error(
+        "the leader is an Apache server, so only the member that has the session's connection can make sure that its client \
+         lets go, and only if that member is no Apache server; stop the client, or move the leadership"
+    )]
+    ApacheLeader,
     #[error("the session has not ended yet, but may still end; check whether its member and the leader respond")]
     Unconfirmed,
 }
@@ -53,7 +58,7 @@ impl SessionEnd {
         &mut self,
         common: &mut Common,
         is_serving: bool,
-        ask: impl FnOnce(&mut Common, SessionId),
+        ask: impl FnOnce(&mut Common, SessionId) -> Result<(), NotEnded>,
     ) -> Option<Result<usize, NotEnded>> {
         let (session, now, pipeline) = (self.session, common.now().instant, common.pipeline());
         let exists = pipeline.sessions().timeout_ms(session).is_some();
@@ -67,8 +72,10 @@ impl SessionEnd {
             Stage::Asked(at) if exists && now < at + pipeline.sessions().tick() => {}
             _ if exists => {
                 self.ephemerals = self.ephemerals.max(pipeline.view().ephemeral_count_of(session));
+                if let Err(refusal) = ask(common, session) {
+                    return Some(Err(refusal));
+                }
                 self.stage = Stage::Asked(now);
-                ask(common, session);
             }
             Stage::New => return Some(Err(NotEnded::Unknown)),
             Stage::Asked(_) => self.stage = Stage::Closed(pipeline.view().zxid()),

@@ -18,16 +18,22 @@ pub struct Hold {
     pub reported: Instant,
     /// By then, the learner has closed all its connections, unless it gets another lease.
     pub until: Instant,
+    /// Whether it may have kept the connections of an earlier term, whose sessions have no owner yet.
+    pub may_have_unowned: bool,
 }
 
 impl Hold {
-    /// Whether the learner may have a live client of this session, whose `deadline` has passed. A session without an
-    /// owner may be on any member.
+    /// Whether the learner may have the connection of a session with this owner.
+    pub fn may_have(&self, owner: Option<Owner>) -> bool {
+        owner.map_or(self.may_have_unowned, |owner| owner == self.owner)
+    }
+
+    /// Whether the learner may have a live client of this session, whose `deadline` has passed.
     pub(super) fn covers(&self, session: &Session, deadline: Instant, now: Instant, tick: Duration) -> bool {
         // A client gives its connection up a third of its timeout before the deadline. A report lacks the last quarter tick.
         let timeout = Duration::from_millis(session.granted_ms.unsigned_abs().into());
         let has_given_up = self.reported + (timeout / 3).saturating_sub(tick / 4) >= deadline;
-        session.owner.is_none_or(|owner| owner == self.owner) && !has_given_up && now < self.until
+        self.may_have(session.owner) && !has_given_up && now < self.until
     }
 }
 

@@ -150,8 +150,13 @@ impl Rig {
             vec![Reply { connection: self.clients[client].0, changes_before: 0, kind }];
             self.shard.shared.shards()
         ];
-        let sub_batch =
-            SubBatch { version: self.tree.create_version(), changes: Vec::new(), replies, frames: vec![0; 4000] };
+        let sub_batch = SubBatch {
+            version: self.tree.create_version(),
+            changes: Vec::new(),
+            replaced_acls: Vec::new(),
+            replies,
+            frames: vec![0; 4000],
+        };
         let published = Published { sub_batches: vec![sub_batch], decided: Instant(0) };
         self.turn(|shard| shard.handle(ToShard::Published(Arc::new(published))));
     }

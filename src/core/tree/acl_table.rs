@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use super::acl_index::AclIndex;
 use crate::wire::acl::{AclList, Id, Perms};
+use crate::wire::session_key::SessionKey;
 
 /// Identifies an ACL within one tree.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
@@ -176,6 +177,18 @@ pub(super) struct Interner {
     /// The number of znodes per ACL id. Zero means that the id is free.
     uses: Vec<u64>,
     free: Vec<AclId>,
+    /// Whether any ACL so far has kept somebody from reading.
+    pub(super) has_had_closed: bool,
+    pub(super) replaced: Option<ReplacedAcl>,
+}
+
+/// The ACL that a znode had before a `setACL`, which causes no [`Change`](super::Change).
+#[derive(Clone, Debug)]
+pub struct ReplacedAcl {
+    /// The znode.
+    pub path: super::SharedStr,
+    /// `None` if everybody could read it.
+    pub acl: Option<Arc<AclEntry>>,
 }
 
 impl Interner {
@@ -205,6 +218,8 @@ impl Interner {
         });
         self.uses[id.0 as usize] = 1;
         let entry = Arc::new(AclEntry::new(list.borrowed().into_owned()));
+        // A snapshot has the session key in the form of an ACL, but no znode uses that one.
+        self.has_had_closed |= !entry.anyone.intersects(Perms::READ) && !SessionKey::is_in_list(list);
         self.ids.insert(ByList(entry.clone()), id);
         table.replace(id, Some(entry));
         id

@@ -65,7 +65,7 @@ mod view;
 mod writer;
 mod znode;
 
-pub use acl_table::{AclEntry, AclId};
+pub use acl_table::{AclEntry, AclId, ReplacedAcl};
 pub use defragment::Defragmentation;
 pub use ip_range::IpRange;
 pub use listing::{Listing, Portion, Stamp};

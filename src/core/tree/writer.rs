@@ -11,7 +11,7 @@
 use std::mem::take;
 use std::sync::Arc;
 
-use super::acl_table::{AclEntry, AclId, Interner};
+use super::acl_table::{AclEntry, AclId, Interner, ReplacedAcl};
 use super::defragment::{Defragmentation, Defragmenter};
 use super::digest::{History, Sum, ZxidDigest};
 use super::ephemeral_type::{CONTAINER_OWNER, OwnerKind, OwnerOptions, owner_of_ttl};
@@ -246,6 +246,17 @@ impl Tree {
     /// Whether giving the znode at `path` this ACL makes the tree larger. Znodes with equal ACLs share one entry.
     pub fn grows_by_acl(&self, path: &str, list: &AclList<'_>) -> bool {
         self.head.znode(path).is_some_and(|znode| self.acls.would_grow(&self.head.acls, znode.acl_id(), list))
+    }
+
+    /// What the last `setACL` has replaced, unless that was taken already.
+    #[inline]
+    pub const fn take_replaced_acl(&mut self) -> Option<ReplacedAcl> {
+        self.acls.replaced.take()
+    }
+
+    /// Whether any znode since this tree was loaded has had an ACL that keeps somebody from reading it.
+    pub const fn has_had_closed_acl(&self) -> bool {
+        self.acls.has_had_closed
     }
 
     /// The paths of all containers.
@@ -728,6 +739,7 @@ impl Tree {
     fn replace_acl(&mut self, path: &str, list: &AclList<'_>) -> bool {
         let head = &mut self.head;
         let Some(before) = head.znode(path).map(|znode| znode.acl_id()) else { return false };
+        let closed = Some(head.acl(before)).filter(|acl| !acl.anyone.intersects(Perms::READ)).cloned();
         let after = self.acls.intern(&mut head.acls, list);
         self.acls.release(&mut head.acls, before);
         if after != before {
@@ -738,6 +750,7 @@ impl Tree {
             if let Some(parent) = split_path(&path).and_then(|(parent, _)| head.nodes.get_mut(&mut self.heap, parent)) {
                 parent.children.replace_path(&mut self.heap, &path);
             }
+            self.acls.replaced = Some(ReplacedAcl { path, acl: closed });
         }
         true
     }

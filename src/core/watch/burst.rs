@@ -9,7 +9,7 @@
 //! Often the same clients watch many paths, for example each child of a znode. Consecutive paths with identical watcher
 //! lists therefore form a *run*, and the burst visits only one list per run.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::{iter, mem};
 
 use foldhash::fast::FixedState;
@@ -271,6 +271,21 @@ impl Burst {
             new.iter().fold(0, add)
         };
         received & !taken
+    }
+
+    /// The watchers that have a one-shot watch for the path of one of the `wanted` events, each with those events.
+    pub(crate) fn one_shot_watchers(&self, table: &WatchTable, wanted: Events) -> BTreeMap<Watcher, Events> {
+        let mut found = BTreeMap::new();
+        for touched in &self.touched {
+            let watchers = table.paths.watchers(touched.slot);
+            let events = (touched.data | touched.child) & wanted;
+            if events != 0 && watchers.may_have(DATA_ONCE | CHILD_ONCE) {
+                for word in watchers.words().filter(|word| word & (DATA_ONCE | CHILD_ONCE) != 0) {
+                    *found.entry(Watcher(word >> MODE_BITS)).or_default() |= events;
+                }
+            }
+        }
+        found
     }
 
     /// Finds the watchers of all events, removes the triggered one-shot watches, and empties the burst.

@@ -363,6 +363,20 @@ impl WatchTable {
         self.paths.above(path).filter(|slot| self.paths.watchers(*slot).may_have(DATA_RECURSIVE))
     }
 
+    /// Whether an ancestor of `path` may have a recursive watch.
+    #[inline]
+    pub(crate) fn has_recursive_above(&self, path: &str) -> bool {
+        self.has_recursive() && self.recursive_above(path).next().is_some()
+    }
+
+    /// The length of the longest path at or above `path` on which `watcher` has a persistent watch, or else 0.
+    pub(crate) fn watched_len(&self, path: &str, watcher: Watcher) -> usize {
+        let own = self.paths.find(path).map(|place| place.slot);
+        let is_watched =
+            |slot: &PathSlot| self.paths.watchers(*slot).modes(watcher) & (DATA_PERSISTENT | DATA_RECURSIVE) != 0;
+        own.into_iter().chain(self.paths.above(path)).find(is_watched).map_or(0, |slot| self.paths.path(slot).len())
+    }
+
     /// Whether the ancestors of `path` may have more than `max` recursive watches in total. An event at `path` would
     /// trigger these watches. They can far outnumber the watchers, because one watcher can have a watch on every
     /// ancestor.

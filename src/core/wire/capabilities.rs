@@ -33,6 +33,9 @@ impl Capabilities {
     /// The server knows the packets ENDSESSION and EVICT, with which an operator ends a session.
     pub const END_SESSION: Self = Self(1 << 7);
 
+    /// The server knows the packets UNLISTED and TERMS, and its greeting has its [`Timing`](super::timing::Timing).
+    pub const TERMS: Self = Self(1 << 8);
+
     /// The capabilities of this server.
     pub const fn own(key: KeyUse) -> Self {
         let key = match key {
@@ -40,7 +43,7 @@ impl Capabilities {
             KeyUse::Unused => Self::SESSION_KEY.0,
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
-        Self(Self::OURS.0 | Self::END_SESSION.0 | key)
+        Self(Self::OURS.0 | Self::END_SESSION.0 | Self::TERMS.0 | key)
     }
 
     /// Whether the server is one of ours, and not Apache's. Each of our servers has these features:
@@ -99,9 +102,9 @@ mod tests {
     #[test]
     fn the_flags_keep_their_places() {
         for (key, word) in [
-            (KeyUse::Unable, b"zooc\0\0\0\xa7"),
-            (KeyUse::Unused, b"zooc\0\0\0\xaf"),
-            (KeyUse::InUse, b"zooc\0\0\0\xbf"),
+            (KeyUse::Unable, b"zooc\0\0\x01\xa7"),
+            (KeyUse::Unused, b"zooc\0\0\x01\xaf"),
+            (KeyUse::InUse, b"zooc\0\0\x01\xbf"),
         ] {
             let mut out = Vec::new();
             Capabilities::own(key).encode(&mut out);

@@ -24,6 +24,7 @@ pub mod request;
 pub mod response;
 pub mod session_key;
 pub mod stat;
+pub mod timing;
 pub mod translator;
 pub mod trust;
 pub mod txn;

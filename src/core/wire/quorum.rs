@@ -23,6 +23,7 @@ use super::capabilities::Capabilities;
 use super::connect::Password;
 use super::jute::{DecodeError, Put, Reader};
 use super::op::OpCode;
+use super::timing::Timing;
 use super::trust::Trust;
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 
@@ -121,6 +122,11 @@ packet_types! {
     ENDSESSION = 106;
     /// Leader to learner: close the connection of the session whose id is the zxid. Learner to leader: it is closed.
     EVICT = 107;
+    /// Leader to learner, before LEADERINFO: no voter lists the learner, so it must wait. This type and the next need
+    /// [`Capabilities::TERMS`].
+    UNLISTED = 108;
+    /// Leader to learner, before UPTODATE: the leader's [`Terms`](super::timing::Terms).
+    TERMS = 109;
 }
 
 impl fmt::Debug for PacketType {
@@ -247,6 +253,8 @@ pub struct LearnerInfo {
     /// How far the learner's history reaches. ACKEPOCH reports this too, but a learner never sends that packet to a
     /// leader whose epoch it cannot accept.
     pub summary: Option<StateSummary>,
+    /// What the leader must know of the learner's times. It follows the summary.
+    pub timing: Option<Timing>,
 }
 
 impl LearnerInfo {
@@ -259,6 +267,7 @@ impl LearnerInfo {
             capabilities: Capabilities::NONE,
             trust: Trust::Complete,
             summary: None,
+            timing: None,
         }
     }
 
@@ -271,13 +280,15 @@ impl LearnerInfo {
             Some(capabilities) => (capabilities, read_trust(&mut reader), StateSummary::decode(&mut reader)),
             None => (Capabilities::NONE, Trust::Complete, None),
         };
-        Self { server, protocol, config_version, capabilities, trust, summary }
+        let has_timing = summary.is_some() && capabilities.contains(Capabilities::TERMS);
+        let timing = has_timing.then(|| Timing::decode(&mut reader)).flatten();
+        Self { server, protocol, config_version, capabilities, trust, summary, timing }
     }
 
     /// Encodes the packet data. Without capabilities, it has only Apache's fields.
     pub fn to_bytes(self) -> Bytes {
         let Some(server) = self.server else { return Bytes::new() };
-        let mut out = Vec::with_capacity(48);
+        let mut out = Vec::with_capacity(52);
         out.put_i64(server.0);
         out.put_i32(self.protocol);
         out.put_i64(self.config_version);
@@ -287,6 +298,7 @@ impl LearnerInfo {
             if let Some(summary) = self.summary {
                 out.put_i32(summary.current.0.cast_signed());
                 out.put_i64(summary.last.0);
+                self.timing.inspect(|timing| timing.encode(&mut out));
             }
         }
         out.into()
@@ -721,6 +733,8 @@ struct Oversized {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::wire::session_key::KeyUse;
 
@@ -927,13 +941,15 @@ mod tests {
             capabilities: Capabilities::own(KeyUse::InUse),
             trust: Trust::Recovering,
             summary,
+            timing: Some(Timing { tick: Duration::from_secs(2), earlier_hold: Duration::from_millis(12_625) }),
             ..apaches
         };
         let ours = info.to_bytes();
         let read = |len: usize| LearnerInfo::decode(Some(&ours[..len]));
-        assert_eq!(read(44), info);
+        assert_eq!(read(52), info);
+        assert_eq!(read(51), LearnerInfo { timing: None, ..info });
         assert_eq!(LearnerInfo::decode(Some(&[&ours[..], b"a later field"].concat())), info);
-        assert_eq!(read(43), LearnerInfo { summary: None, ..info });
+        assert_eq!(read(43), LearnerInfo { summary: None, timing: None, ..info });
         assert_eq!(read(20), apaches);
         assert_eq!(LearnerInfo::decode(Some(&[&ours[..20], &[0xff; 28]].concat())), apaches);
         assert_eq!(read(12), LearnerInfo { config_version: 0, ..apaches });
@@ -946,7 +962,7 @@ mod tests {
     fn leader_info_of_apache_and_ours() {
         let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), vec![5]);
         let ours = info.to_bytes();
-        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\0\xaf\x05");
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\x01\xaf\x05");
         assert_eq!(LeaderInfo::decode(&ours), Ok(info));
         assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
         assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));

@@ -92,6 +92,7 @@ use std::time::Duration;
 use crate::ids::{Epoch, ServerId, Zxid};
 use crate::lineage::Lineage;
 use crate::quorum::{Configurations, Membership};
+use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
@@ -99,7 +100,7 @@ use crate::wire::trust::Trust;
 pub use history::{History, HistoryOptions};
 pub use leader::sync::{SyncPlan, plan_by_lineage};
 pub use leader::{
-    Goal, KeyPlan, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus, OUTSTANDING_MAX,
+    Goal, Grant, KeyPlan, LINKS_MAX, Leader, LeaderAction, LeaderPhase, LearnerRank, LearnerStatus, OUTSTANDING_MAX,
     Outstanding, Parting,
 };
 pub use learner::{Learner, LearnerAction, LearnerPhase};
@@ -197,6 +198,12 @@ pub struct Options {
     pub has_keeper_writes: bool,
     /// For a leader: whether it assumes the same of the voters that have not connected in its term.
     pub assumes_keeper_writes: bool,
+    /// Until then, some member may still serve on a lease from a term in which this server took part.
+    pub earlier_hold: Instant,
+    /// For a leader: whether any client may read all data. Only then may a server follow that no voter lists.
+    pub is_public: bool,
+    /// For a leader: the servers that are in another voter's list, or that an operator has tried to add.
+    pub vouched: BTreeSet<ServerId>,
 }
 
 impl Options {
@@ -223,6 +230,9 @@ impl Options {
             key: KeyUse::Unable,
             has_keeper_writes: false,
             assumes_keeper_writes: false,
+            earlier_hold: Instant(0),
+            is_public: true,
+            vouched: BTreeSet::new(),
         }
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::queues::QueueLimits;
+use crate::wire::timing::Terms;
 
 /// The keys of zoo.cfg that the leader and the learner use. The default values are those of Apache's sample
 /// configuration.
@@ -61,6 +62,11 @@ impl Settings {
     /// drift of the clocks, and leaves the clients a tick to reconnect.
     pub fn hold(&self) -> Duration {
         self.lease() * 17 / 16 + self.ticks(1)
+    }
+
+    /// What a leader tells its learners.
+    pub fn terms(&self) -> Terms {
+        Terms { lease: self.lease(), hold: self.hold() }
     }
 
     /// `zoo.failover` as a duration, or `None` if it is turned off.

@@ -11,9 +11,12 @@ from artifacts.project import ARCHES, ROOT, VERSION, WORK, Failure, emptied, out
 
 # C code that crates contain, and that their manifests do not name: (project, license, file with its text).
 BUNDLED = {
+    "aws-lc-sys": [
+        ("AWS-LC", "Apache-2.0 AND ISC AND MIT AND BSD-3-Clause", "aws-lc/LICENSE"),
+        ("fiat-crypto", "MIT", "aws-lc/third_party/fiat/LICENSE"),
+    ],
     "glommio": [("liburing", "MIT", "liburing/LICENSE")],
     "libmimalloc-sys": [("mimalloc", "MIT", "mimalloc/LICENSE")],
-    "ring": [("BoringSSL", "Apache-2.0 AND ISC", "LICENSE-BoringSSL"), ("fiat-crypto", "Apache-2.0", "third_party/fiat/LICENSE")],
 }
 
 PREFACE = f"""Third-party licenses of zoo-server {VERSION}

@@ -21,6 +21,8 @@ x-member: &member
 
 x-environment: &environment
   ZOO_SERVERS: server.1=zoo1:2888:3888;2181 server.2=zoo2:2888:3888;2181 server.3=zoo3:2888:3888;2181
+  # Your browser reaches a container from another address. This lets the console show it znodes and clients.
+  ZOO_CFG_EXTRA: admin.serverAddress=0.0.0.0
 
 services:
   zoo1:

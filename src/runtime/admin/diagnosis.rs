@@ -46,6 +46,8 @@ pub enum Cause {
     VoteIgnored,
     /// A leader was elected, but its quorum port has not answered. On that leader: no member has connected.
     NoLink,
+    /// No voter lists this server, so the leader gives it no data.
+    Unlisted,
     /// The member takes the leader's history, or gives its own.
     Synchronizing,
     /// The leader lacks committed writes of this member.

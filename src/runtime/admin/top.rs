@@ -66,7 +66,7 @@ pub struct Row {
 /// A part of the tree. The figures are estimates if the tree is large.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Subtree {
-    /// One znode, or the rest of a subtree.
+    /// One znode, the rest of a subtree, or a whole subtree that has `parts`.
     pub path: String,
     /// The number of znodes.
     pub znodes: u64,
@@ -75,6 +75,41 @@ pub struct Subtree {
     /// The bytes that the memory quota counts for them, without their ACLs.
     #[serde(default)]
     pub memory: u64,
+    /// The heaviest parts. A subtree has such a total only if its parts alone would rank below a smaller one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub parts: Vec<Self>,
+}
+
+impl Subtree {
+    fn sum(path: &str, parts: &[Self]) -> Self {
+        let sum = |figure: fn(&Self) -> u64| parts.iter().map(figure).fold(0, u64::saturating_add);
+        let [znodes, bytes, memory] = [sum(|it| it.znodes), sum(|it| it.bytes), sum(|it| it.memory)];
+        Self { path: path.to_owned(), znodes, bytes, memory, parts: Vec::new() }
+    }
+
+    /// Joins the rows below the path of `parent_len` bytes, and keeps the heaviest.
+    fn ranked(rows: Vec<Self>, parent_len: usize) -> Vec<Self> {
+        let mut groups = BTreeMap::<String, Vec<Self>>::new();
+        for row in rows {
+            let below = row.path.get(parent_len + 1..).unwrap_or_default();
+            let end = below.find('/').map_or(row.path.len(), |at| parent_len + 1 + at);
+            groups.entry(row.path[..end].to_owned()).or_default().push(row);
+        }
+        let totals: Vec<_> = groups.iter().map(|(path, rows)| Self::sum(path, rows)).collect();
+        let sizes: BTreeSet<_> = totals.iter().map(|total| total.memory).collect();
+        let mut ranked = Vec::new();
+        for (total, rows) in totals.into_iter().zip(groups.into_values()) {
+            if rows.iter().all(|row| row.path == rows[0].path) {
+                ranked.push(Self::sum(&rows[0].path, &rows));
+                continue;
+            }
+            let parts = Self::ranked(rows, total.path.len());
+            let largest = parts.first().map_or(0, |part| part.memory);
+            let is_overtaken = sizes.range(..total.memory).next_back().is_some_and(|smaller| *smaller > largest);
+            ranked.extend(if is_overtaken { vec![Self { parts, ..total }] } else { parts });
+        }
+        heaviest(ranked, |row| [row.memory, row.znodes, row.bytes].map(|figure| figure as f64))
+    }
 }
 
 /// How busy a thread of the request path is.
@@ -133,12 +168,13 @@ impl Top {
         self.tidy();
     }
 
-    /// Replaces each path by the part of it that the reader may see.
+    /// Replaces each path by the part of it that the reader may see, and ranks the subtrees.
     pub fn restrict(&mut self, visible: impl Fn(&str) -> String) {
         let hide = |path: &mut String| *path = visible(path);
         self.subtrees.iter_mut().map(|subtree| &mut subtree.path).for_each(hide);
         self.nearly_full.iter_mut().filter_map(|znode| znode.path.as_mut()).for_each(hide);
         self.tables().into_iter().flatten().filter_map(|row| row.key.path.as_mut()).for_each(hide);
+        self.subtrees = Subtree::ranked(std::mem::take(&mut self.subtrees), 0);
         self.tidy();
     }
 
@@ -154,14 +190,6 @@ impl Top {
             let rows = groups.into_iter().map(|(key, (load, servers))| Row { key, load, servers });
             *table = heaviest(rows.collect(), |row| row.load.measures());
         }
-        let mut groups = BTreeMap::<String, [u64; 3]>::new();
-        for Subtree { path, znodes, bytes, memory } in self.subtrees.drain(..) {
-            let sums = groups.entry(path).or_default();
-            sums.iter_mut().zip([memory, znodes, bytes]).for_each(|(sum, own)| *sum = sum.saturating_add(own));
-        }
-        let subtrees = heaviest(groups.into_iter().collect(), |(_, sums)| sums.map(|sum| sum as f64)).into_iter();
-        self.subtrees =
-            subtrees.map(|(path, [memory, znodes, bytes])| Subtree { path, znodes, bytes, memory }).collect();
     }
 
     const fn tables(&mut self) -> [&mut Vec<Row>; 5] {
@@ -177,4 +205,28 @@ fn heaviest<T, const N: usize>(rows: Vec<T>, measures: impl Fn(&T) -> [f64; N]) 
         rows.iter_mut().take(ROWS_MAX).for_each(|(own, is_kept, _)| *is_kept |= own[measure] > 0.0);
     }
     rows.into_iter().filter_map(|(_, is_kept, row)| is_kept.then_some(row)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subtree_that_was_split_still_ranks_by_its_total() {
+        let row = |path: String, memory| Subtree { path, znodes: 1, bytes: memory, memory, parts: Vec::new() };
+        let tables = (0..30).map(|table| row(format!("/clickhouse/{}/{table}", table % 3), 1000));
+        let others = [("/", 1), ("/configs", 2000), ("/clickhouse", 1), ("/app/a", 9), ("/app/*", 8), ("/app/*", 8)];
+        let subtrees = tables.chain(others.map(|(path, memory)| row(path.to_owned(), memory))).collect();
+        let mut top = Top { subtrees, ..Top::default() };
+        top.restrict(str::to_owned);
+        let shown: Vec<_> = top.subtrees.iter().map(|it| (it.path.as_str(), it.memory, it.parts.len())).collect();
+        let expected = [
+            ("/clickhouse", 30_001, ROWS_MAX),
+            ("/configs", 2000, 0),
+            ("/app/*", 16, 0),
+            ("/app/a", 9, 0),
+            ("/", 1, 0),
+        ];
+        assert_eq!(shown, expected);
+    }
 }

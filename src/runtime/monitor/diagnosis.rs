@@ -16,6 +16,9 @@ const START_OR_INITIALIZE: &str = "Start the voters that are down, because one o
 const OPEN_QUORUM_PORT: &str = "If this lasts, check the network to the quorum port of the elected server, and the \
     members' settings for TLS and SASL. That server's log says whether it rejects a member.";
 
+const ADD_OR_STOP: &str = "To add this server, run `reconfig -add`, or restart a voter with this server's line in its \
+    zoo.cfg. If it was removed, stop it.";
+
 const DISCARD_OR_KEEP: &str = "If the ensemble has the right data, stop this member, run `zoo-server discard ZOO_CFG`, \
     and start it. That sets its files aside, and deletes nothing. To keep this member's data instead, see \"Resolve a diverged member\" in the guide.";
 
@@ -70,6 +73,7 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
         (Trust::Diverged, ..) => {
             (Cause::Diverged, format!("has diverged: {}", lacks(declined.as_deref().unwrap_or("the leader"))))
         }
+        _ if history.is_unlisted => (Cause::Unlisted, "is in no voter's list, so it gets no data".to_owned()),
         _ if history.has_damaged_files => (
             Cause::DamagedFiles,
             "has set damaged files aside or has lost its log, and needs a leader that has those writes".to_owned(),
@@ -104,6 +108,7 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
     let (wait, remedy) = match cause {
         Cause::NoLeader | Cause::Unknown => (Election, START_VOTERS),
         Cause::NoLink => (Election, OPEN_QUORUM_PORT),
+        Cause::Unlisted => (Decision, ADD_OR_STOP),
         Cause::Synchronizing => (Election, AWAIT_LEADER),
         Cause::VoteIgnored => (Decision, START_OR_INITIALIZE),
         Cause::Diverged => (Decision, DISCARD_OR_KEEP),
@@ -142,6 +147,12 @@ mod tests {
         let damaged = HistoryReport { has_damaged_files: true, ..history(Recovering, &[]) };
         for (history, leader, reason, remedy) in [
             (HistoryReport { lacks_link: true, ..history(Empty, &[]) }, two, "quorum port", OPEN_QUORUM_PORT),
+            (
+                HistoryReport { is_unlisted: true, lacks_link: true, ..history(Empty, &[]) },
+                two,
+                "no voter's",
+                ADD_OR_STOP,
+            ),
             (damaged, two, "has set damaged files aside", START_OR_REPAIR),
             (history(Complete, &[2, 3, 5]), None, "has no leader; it waits for servers 2, 3 and 5", START_VOTERS),
             (history(Empty, &[2, 3]), None, "no data, so its vote does not count yet; it waits", START_OR_INITIALIZE),

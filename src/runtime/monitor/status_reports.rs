@@ -41,8 +41,8 @@ pub struct StatusReports {
     pub(crate) is_serving: bool,
     pub(crate) has_current_acls: bool,
     pub(crate) auth: auth::Options,
-    /// The identities that decide which names of znodes the status has.
-    pub(crate) reader: Vec<Id<'static>>,
+    /// The identities that decide which names of znodes the status has. With `None`, it has none.
+    pub(crate) reader: Option<Vec<Id<'static>>>,
     /// When the server took its current role.
     pub(crate) since: Instant,
     pub(crate) listings: Arc<Listings>,
@@ -79,7 +79,7 @@ impl StatusReports {
     /// Lets the status have the names of znodes that a reader with these identities [may see](Sight). Otherwise it has
     /// those that everybody may see.
     #[must_use]
-    pub fn for_reader(self, identities: Vec<Id<'static>>) -> Self {
+    pub fn for_reader(self, identities: Option<Vec<Id<'static>>>) -> Self {
         Self { reader: identities, ..self }
     }
 
@@ -110,8 +110,8 @@ impl StatusReports {
         self.add_http_metrics();
         let uptime_ms = clock::now().since(self.info.started).as_millis() as u64;
         // The metrics must not vanish in an election, so they rely on the last known ACL of the root.
-        let sight = Sight { view: Some(&self.version), identities: &self.reader, options: &self.auth };
-        self.status.monitor.hides_namespaces = !sight.may_list("/");
+        let may_list = |identities| Sight { view: Some(&self.version), identities, options: &self.auth }.may_list("/");
+        self.status.monitor.hides_namespaces = !self.reader.as_deref().is_some_and(may_list);
         let Self { status, version, serving_state, is_serving, has_current_acls, listings, .. } = self;
         let replica = query_result.map(|query_result| query_result.replica);
         Inspection {
@@ -245,8 +245,9 @@ impl StatusReports {
         // Reserve path by path, so that a refusal does not take the time of reading all paths.
         watch_bytes.chain(ephemeral_bytes).chain([other_bytes]).try_for_each(|bytes| reservation.grow(bytes))?;
 
-        let view = self.has_current_acls.then_some(&*self.version);
-        let (status, sight) = (&mut self.status, Sight { view, identities: &self.reader, options: &self.auth });
+        let view = (self.has_current_acls && self.reader.is_some()).then_some(&*self.version);
+        let sight = Sight { view, identities: self.reader.as_deref().unwrap_or_default(), options: &self.auth };
+        let status = &mut self.status;
         status.connections = connections().cloned().collect();
         let mut shown = sight.show_each();
         watched().for_each(|(path, sessions)| status.watches.add(&shown(path), sessions));

@@ -80,7 +80,7 @@ pub fn subtrees(view: &View) -> Vec<Subtree> {
     let scale = (view.node_count() - 1) as f64 / paths.len() as f64;
     let subtree = |((path, has_rest), sums): ((&str, bool), [f64; 3])| {
         let [znodes, bytes, memory] = sums.map(|sum| (sum * scale).round() as u64);
-        Subtree { path: if has_rest { below(path) } else { path.to_owned() }, znodes, bytes, memory }
+        Subtree { path: if has_rest { below(path) } else { path.to_owned() }, znodes, bytes, memory, parts: Vec::new() }
     };
     parts.into_iter().map(subtree).collect()
 }

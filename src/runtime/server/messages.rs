@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use tokio::sync::oneshot;
+use zoo_core::ids::SessionId;
 use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::Reloaded;
 use zoo_core::replica::message::ShardBatch;
@@ -23,6 +24,8 @@ pub(super) enum ToReplicaInbox {
     QueryPart(Query, Box<ShardPart>),
     /// An operator ends a session.
     EndSession(SessionEnd, SessionEndReply),
+    /// Answered by [`Replica::has_session`](zoo_core::replica::Replica::has_session).
+    HasSession(SessionId, oneshot::Sender<Option<bool>>),
     /// From the log thread.
     Log(LogMessage),
     /// Finish the accepted requests, then exit.

@@ -21,6 +21,7 @@ use zoo_core::zab::QueueLimits;
 use super::audit;
 use super::peer_tls::PeerTls;
 use crate::admin;
+use crate::current::Current;
 use crate::datadir::{DataDir, Layout, Rules};
 pub use crate::monitor::ServerInfo;
 use crate::os::executor::backend::Choice;
@@ -387,7 +388,7 @@ pub struct ShardOptions {
 #[derive(Clone, Debug)]
 pub struct SaslOptions {
     /// The users and their passwords.
-    pub users: pipeline::auth::digest_md5::Users,
+    pub users: Current<pipeline::auth::digest_md5::Users>,
     /// The server's principal and keytab. With them, clients log in with GSSAPI, and `users` is not used.
     pub kerberos: Option<crate::os::net::kerberos::Login>,
     /// How authenticated names become `sasl` ids.

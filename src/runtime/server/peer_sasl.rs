@@ -7,6 +7,7 @@ use zoo_core::quorum::{Member, Membership};
 use zoo_core::text;
 
 use super::principals::Principal;
+use crate::current::Current;
 use crate::os::net::kerberos::{Accepted, Acceptor, Initiator, Login};
 
 /// SASL between servers. A server with these settings answers every dialer that starts SASL.
@@ -28,14 +29,8 @@ impl PeerSasl {
     pub fn log_in_to_self(&self, own: &Member, members: &Membership) -> Result<(), String> {
         match (&self.proof, &self.check) {
             (None, _) => Ok(()),
-            // Each member may have a user of its own, which only the others list.
-            (Some(Proof::Password(Account { user, password })), Check::Password(users)) => {
-                let is_wrong = users.contains(user) && !users.has_password(user, password);
-                if is_wrong {
-                    Err(format!("the two JAAS sections have different passwords for {user:?}"))
-                } else {
-                    Ok(())
-                }
+            (Some(Proof::Password(account)), Check::Password(users)) => {
+                check_own_password(&account.get(), &users.get())
             }
             (Some(Proof::Ticket { login, service }), Check::Ticket { login: keys, own: principals }) => {
                 let address = own.addresses.last().map(|last| &last.quorum).filter(|last| !last.is_wildcard());
@@ -55,13 +50,9 @@ impl PeerSasl {
     }
 
     /// The dialer's user, if this server would not admit it. That works only if each member lists just the others.
-    pub fn unlisted_user(&self) -> Option<&str> {
-        match (&self.proof, &self.check) {
-            (Some(Proof::Password(Account { user, .. })), Check::Password(users)) if !users.contains(user) => {
-                Some(user)
-            }
-            _ => None,
-        }
+    pub fn unlisted_user(&self) -> Option<String> {
+        let (Some(Proof::Password(account)), Check::Password(users)) = (&self.proof, &self.check) else { return None };
+        Some(account.get().user).filter(|user| !users.get().contains(user))
     }
 
     /// The seconds that the dialer's ticket has left, if no keytab renews it. 0 if there is no ticket.
@@ -71,6 +62,15 @@ impl PeerSasl {
             _ => None,
         }
     }
+}
+
+/// Checks that a member with these `users` would not refuse the password of this `account`.
+///
+/// # Errors
+/// If it would. Each member may have a user of its own, which only the others list.
+pub fn check_own_password(Account { user, password }: &Account, users: &Users) -> Result<(), String> {
+    let is_wrong = users.contains(user) && !users.has_password(user, password);
+    if is_wrong { Err(format!("the two JAAS sections have different passwords for {user:?}")) } else { Ok(()) }
 }
 
 /// Runs both sides of an exchange. Returns the principal that the acceptor sees.
@@ -109,7 +109,7 @@ pub(super) fn with_host(service: &str, host: &str) -> String {
 #[derive(Clone, Debug)]
 pub enum Proof {
     /// DIGEST-MD5.
-    Password(Account),
+    Password(Current<Account>),
     /// GSSAPI.
     Ticket {
         /// The dialer's principal and keys.
@@ -123,7 +123,7 @@ pub enum Proof {
 #[derive(Clone, Debug)]
 pub enum Check {
     /// DIGEST-MD5.
-    Password(Users),
+    Password(Current<Users>),
     /// GSSAPI.
     Ticket {
         /// The acceptor's principal and keys.

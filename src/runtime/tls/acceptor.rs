@@ -6,23 +6,29 @@
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-use rustls::crypto::{CryptoProvider, ring};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::NoServerSessionStorage;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{
-    CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite, version,
+    CipherSuiteCommon, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite,
+    Tls13CipherSuite, version,
 };
 
 use super::certificate::Certificate;
 use super::crypto;
-use super::current::Current;
 use super::error::TlsError;
+use super::key_exchange::{NotingChoice, server_groups};
 use super::keys::Keys;
 use super::trust::{Role, Trust, Trusted};
+use crate::current::Current;
 
 /// Maximum number of AES blocks that one key may encrypt in TLS 1.2.
 pub(super) const KEY_BLOCKS_MAX: u64 = 1 << 34;
+
+/// The records that one key encrypts in TLS 1.3, which is at most 64 GiB. From 128 GiB on, Java asks for a new key
+/// again for every record that is on its way, and rustls closes a connection after 32 such requests.
+pub(super) const KEY_RECORDS_MAX: u64 = 1 << 22;
 
 /// Whether clients are asked for a certificate (`ssl.clientAuth`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -80,27 +86,31 @@ impl fmt::Debug for Acceptor {
 }
 
 /// Returns the cipher suites that the server offers, strongest first.
-///
-/// Normally, rustls limits how many records one key may encrypt. This function removes that limit from the TLS 1.2
-/// suites. [`Session::is_at_key_limit`](super::Session::is_at_key_limit) replaces it with a more precise limit, which
-/// counts the encrypted data.
 fn offered_suites() -> &'static [SupportedCipherSuite] {
-    static OFFERED: LazyLock<Vec<SupportedCipherSuite>> = LazyLock::new(|| {
-        let suites = ring::DEFAULT_CIPHER_SUITES.iter();
-        suites
-            .map(|suite| if let SupportedCipherSuite::Tls12(suite) = suite { unlimited(suite) } else { *suite })
-            .collect()
-    });
+    static OFFERED: LazyLock<Vec<SupportedCipherSuite>> =
+        LazyLock::new(|| crypto::provider().cipher_suites.into_iter().map(with_own_limit).collect());
     &OFFERED
 }
 
-/// Returns a copy of the suite without rustls's limit on records per key. The copy is leaked, so call this only once
-/// per suite.
-fn unlimited(suite: &Tls12CipherSuite) -> SupportedCipherSuite {
-    let CipherSuiteCommon { suite: name, hash_provider, .. } = suite.common;
-    let common = CipherSuiteCommon { suite: name, hash_provider, confidentiality_limit: u64::MAX };
-    let Tls12CipherSuite { prf_provider, kx, sign, aead_alg, .. } = *suite;
-    SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, prf_provider, kx, sign, aead_alg })))
+/// Returns a copy of the suite with our limit on records per key. The copy is leaked, so call this only once per suite.
+///
+/// TLS 1.2 gets no such limit, because [`Session::is_at_key_limit`](super::Session::is_at_key_limit) is more precise.
+fn with_own_limit(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+    let limited = |&CipherSuiteCommon { suite, hash_provider, .. }, confidentiality_limit| CipherSuiteCommon {
+        suite,
+        hash_provider,
+        confidentiality_limit,
+    };
+    match suite {
+        SupportedCipherSuite::Tls12(suite) => {
+            let common = limited(&suite.common, u64::MAX);
+            SupportedCipherSuite::Tls12(Box::leak(Box::new(Tls12CipherSuite { common, ..*suite })))
+        }
+        SupportedCipherSuite::Tls13(suite) => {
+            let common = limited(&suite.common, KEY_RECORDS_MAX);
+            SupportedCipherSuite::Tls13(Box::leak(Box::new(Tls13CipherSuite { common, ..*suite })))
+        }
+    }
 }
 
 /// The Java names of the cipher suites, strongest first.
@@ -145,7 +155,8 @@ impl Acceptor {
         protocols: &[Protocol],
         suites: Option<&[String]>,
     ) -> Result<Self, TlsError> {
-        let provider = limited_provider(served_provider(), suites)?;
+        let provider = CryptoProvider { kx_groups: server_groups().to_vec(), ..served_provider() };
+        let provider = limited_provider(provider, suites)?;
         let versions: Vec<_> = protocols.iter().map(|protocol| protocol.version()).collect();
         let builder = ServerConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&versions)
@@ -162,7 +173,7 @@ impl Acceptor {
             let trust = Arc::new(trust);
             (builder.with_client_cert_verifier(trust.clone()), Some(trust))
         };
-        let mut config = builder.with_cert_resolver(Arc::new(keys.for_role(Role::Server)));
+        let mut config = builder.with_cert_resolver(Arc::new(NotingChoice(keys.for_role(Role::Server))));
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         let loaded =

@@ -20,11 +20,11 @@ use rustls::{
 };
 
 use super::acceptor::{Acceptor, Protocol, limited_provider, served_provider};
-use super::current::Current;
 use super::error::TlsError;
 use super::keys::Keys;
 use super::names::Names;
 use super::trust::{Role, Trust, Trusted};
+use crate::current::Current;
 
 /// Whether a server's certificate must match the host name that the client connects to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -10,7 +10,7 @@ pub enum TlsError {
     NoKey,
     /// The TLS library cannot sign with this kind of key.
     #[error(
-        "its private key is {0}, which is not supported: use RSA (2048 to 4096 bits), EC (secp256r1 or secp384r1) or Ed25519"
+        "its private key is {0}, which is not supported: use RSA (2048 to 8192 bits), EC (secp256r1, secp384r1 or secp521r1) or Ed25519"
     )]
     KeyKind(String),
     /// The private key is invalid.

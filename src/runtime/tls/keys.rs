@@ -31,7 +31,7 @@ const SECP384R1: &str = "1.3.132.0.34";
 const SECP521R1: &str = "1.3.132.0.35";
 
 /// The RSA key sizes, in bits, that the TLS library accepts for signing.
-const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=4096;
+const RSA_BITS: std::ops::RangeInclusive<usize> = 2048..=8192;
 
 /// A private key and its certificate chain, leaf first.
 pub struct Identity {
@@ -148,8 +148,7 @@ fn unsupported_kind(own: &Certificate) -> Option<String> {
             .ok()?
             .as_str()
         {
-            SECP256R1 | SECP384R1 => None,
-            SECP521R1 => Some("an EC key on the curve secp521r1 (P-521)".to_owned()),
+            SECP256R1 | SECP384R1 | SECP521R1 => None,
             curve => Some(format!("an EC key on the curve {curve}")),
         },
         RSASSA_PSS => Some("an RSASSA-PSS key".to_owned()),

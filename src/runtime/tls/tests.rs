@@ -181,6 +181,14 @@ fn trusted_clients_are_accepted_and_identified_by_subject() {
 }
 
 #[test]
+fn the_first_hello_gives_a_post_quantum_key() {
+    let mut client = client(None, Protocol::Tls13);
+    run_handshake(&open_acceptor(), &mut client, usize::MAX).unwrap();
+    assert_eq!(client.handshake_kind(), Some(rustls::HandshakeKind::Full));
+    assert_eq!(client.negotiated_key_exchange_group().unwrap().name(), rustls::NamedGroup::X25519MLKEM768);
+}
+
+#[test]
 fn untrusted_clients_are_rejected() {
     let acceptor = acceptor(ClientAuth::Need, &BOTH);
     for protocol in BOTH {

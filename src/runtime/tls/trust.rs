@@ -40,6 +40,10 @@ const INTERMEDIATES_MAX: usize = 9;
 /// How many of them may repeat the subject of an earlier one, as a cross-signed or renewed CA does.
 const NAMESAKES_MAX: usize = 2;
 
+/// The size of the trusted names that a server lists when it asks for a certificate. Java refuses a message of more than
+/// 32 KiB. So a longer list is left out, which means "any CA" (RFC 8446, 4.2.4).
+const HINT_BYTES_MAX: usize = 30 << 10;
+
 /// How much of a stranger's name a message shows.
 const NAME_CHARS_MAX: usize = 256;
 
@@ -117,6 +121,10 @@ impl Trust {
                 anchors.push(anchor.to_owned());
                 issuers.push(parts);
             }
+        }
+        let hint_bytes: usize = hints.iter().map(|hint| size_of::<u16>() + hint.as_ref().len()).sum();
+        if hint_bytes > HINT_BYTES_MAX {
+            hints.clear();
         }
         let algorithms = provider.signature_verification_algorithms;
         Ok(Self { certificates, anchors, issuers, hints, algorithms, is_mandatory, revocation })

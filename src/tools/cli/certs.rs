@@ -107,7 +107,7 @@ fn write_all(args: &CertsArgs) -> Result<()> {
     owner::create_folders(&args.out.join(ISSUED))?;
     let mut written = Vec::new();
     for (names, number) in members.into_iter().zip(earlier.len() + 1..) {
-        let (folder, key) = (args.out.join(&names[0]), KeyPair::generate()?);
+        let (folder, key) = (args.out.join(&names[0]), new_key()?);
         let copy = args.out.join(ISSUED).join(format!("{number:04}-{}.pem", names[0]));
         let params = parameters(names, args, &earlier)?;
         let (certificate, until) = (params.signed_by(&key, &issuer)?, params.not_after.date());
@@ -219,7 +219,7 @@ fn authority(folder: &Path, output: Output) -> Result<(Issuer<'static, KeyPair>,
     let is_new = !certificate_file.try_exists()?;
     let key = match text_file::read(&key_file, Charset::Utf8) {
         Ok(text) => KeyPair::from_pem(&text).map_err(|error| format!("ca.key: {error}"))?,
-        Err(error) if is_new && error.kind() == io::ErrorKind::NotFound => KeyPair::generate()?,
+        Err(error) if is_new && error.kind() == io::ErrorKind::NotFound => new_key()?,
         Err(error) => return Err(format!("ca.key: {error}; put the CA's key back, because it must sign").into()),
     };
     // The name follows from the key, so that a later run knows it, and two CAs have different names.
@@ -239,6 +239,11 @@ fn authority(folder: &Path, output: Output) -> Result<(Issuer<'static, KeyPair>,
         return Err("ca.pem and ca.key are not a CA that this command has created".into());
     }
     Ok((Issuer::new(params, key), subject))
+}
+
+/// P-256 is as strong as the key exchange. A handshake with P-384 takes several times as long.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
 fn valid_for(mut params: CertificateParams, name: &str, days: u32) -> CertificateParams {

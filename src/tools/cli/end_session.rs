@@ -54,6 +54,7 @@ pub(super) fn run(args: &EndSessionArgs) -> Result<ExitCode, Failure> {
         failure(code, &format!("cannot end the session {session}: {problem}"), place, advice)
     };
     let (body, mut is_unknown, mut lacking) = (json!({ "session": session.to_string() }), false, None);
+    let mut is_elsewhere = false;
     for member in in_order(&members, session) {
         // Only the member that has created a local session knows it.
         if is_unknown && !is_creator(member, session) {
@@ -65,12 +66,17 @@ pub(super) fn run(args: &EndSessionArgs) -> Result<ExitCode, Failure> {
         match response {
             Ok(response) => return Ok(report(args, &response)),
             Err(_) if reason == Some(NotEnded::Unknown) => is_unknown = true,
+            Err(_) if reason == Some(NotEnded::ApacheLeader) => is_elsewhere = true,
             Err(Rejection { kind: Kind::NoSuchCommand, text, .. }) => lacking = Some((member.address.clone(), text)),
             Err(Rejection { text: problem, .. }) => {
                 let advice = if reason.is_some() { "check the members with `zoo-server status`" } else { LOG_IN };
                 return Err(failed(EXIT_FAILED, &problem, Some(&member.address), advice));
             }
         }
+    }
+    if is_elsewhere {
+        let advice = "name all members in --server, if you have left some out";
+        return Err(failed(EXIT_FAILED, &NotEnded::ApacheLeader.to_string(), None, advice));
     }
     match lacking.as_ref().or_else(|| members.missing.first()).filter(|_| !is_unknown) {
         Some((address, reason)) => Err(failure(EXIT_FAILED, reason, Some(address), NAME_MEMBERS)),

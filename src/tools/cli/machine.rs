@@ -24,7 +24,7 @@ pub(super) fn machine() -> Machine {
     let cores = allowed.unwrap_or_else(|| (0..online.max(1)).collect());
     let files = limits::open_files().map_or(u64::MAX, |limit| limit.hard);
     let shards_max = (files / FILES_PER_SHARD) as usize;
-    Machine { cores, quota, shards_max, is_exclusive, core_of_disk: interrupts::core_of_disk }
+    Machine { cores, quota, shards_max, memory: u64::MAX, is_exclusive, core_of_disk: interrupts::core_of_disk }
         .within(Memory::find().limit())
 }
 

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::replica;
 use zoo_core::storage::archive;
 use zoo_runtime::admin::health::{Health, State};
@@ -135,6 +136,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         %address, secure = secure.map(tracing::field::display), data = %folders(&config), version = VERSION,
         id = config.quorum.as_ref().map(|quorum| quorum.own.id.0), members = members(&config), "server started"
     );
+    warn_of_slow_build();
     let urls = http.as_ref().map(http_urls).unwrap_or_default();
     let banner = if logging::is_json() {
         json_banner(&config, address, secure, &urls)
@@ -142,6 +144,16 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         banner(&config, address, secure, server.refuses_direct(), &urls)
     };
     Ok(Some(Started { server, http, audit, banner, config, data_dir }))
+}
+
+/// The build has said so too, but to somebody else perhaps.
+fn warn_of_slow_build() {
+    if let Some(level) = zoo_core::SLOW_BUILD_LEVEL {
+        tracing::warn!(
+            target: "server",
+            level, "this build is not fully optimized, so it is slower; see \"Install with cargo\" in the guide"
+        );
+    }
 }
 
 /// Otherwise the operator would learn of this only from a refused write.
@@ -152,6 +164,14 @@ fn warn_of_quota(config: &Config) {
             target: "server",
             quota_bytes, limit_bytes,
             "zoo.memory.quota cannot be reached within the memory limit; set it to at most two thirds of that"
+        );
+    }
+    let quota_bytes = replica::quota(&config.server.pipeline, limit_bytes);
+    if config.server.pipeline.memory_quota.is_none() && quota_bytes < MemoryPlan::of(limit_bytes).quota {
+        tracing::warn!(
+            target: "server",
+            quota_bytes, limit_bytes,
+            "the memory quota is lowered, so that the largest request fits; lower jute.maxbuffer, or raise the memory limit"
         );
     }
 }

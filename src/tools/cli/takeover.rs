@@ -55,7 +55,7 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     })?;
     let (found, view, output) = (&reading.found, reading.found.tree.view(), args.config.output);
     let limit = Memory::find().limit();
-    let quota = replica::quota(options.pipeline.memory_quota, limit).min(replica::ceiling(limit));
+    let quota = replica::quota(&options.pipeline, limit).min(replica::ceiling(limit));
     let memory = view.approximate_memory();
     let is_whole = found.loss_warnings.is_empty()
         && found.digest_mismatches.0 == 0

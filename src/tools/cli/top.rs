@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use terminal_size::{Height, Width, terminal_size};
-use zoo_runtime::admin::top::{BusyThread, Key, Row, Top};
+use zoo_runtime::admin::top::{BusyThread, Key, Row, Subtree, Top};
 use zoo_runtime::admin::wire;
 use zoo_runtime::client::HostPort;
 use zoo_runtime::os::process::signal::{self, Signal};
@@ -227,11 +227,19 @@ fn lines(top: &Top, missing: &[(HostPort, String)], sort: Sort, rows_max: usize)
         let servers = if top.servers.is_empty() { "" } else { "SERVERS" };
         lines.extend(table(&[headings, &["SHARE", "REQUESTS/S", "BYTES/S", "EVENTS/S", servers]].concat(), rows));
     }
-    let subtrees = top.subtrees.iter().take(rows_max);
-    let subtrees = subtrees
-        .map(|own| vec![own.path.clone(), grouped(own.znodes), size(own.bytes as f64), size(own.memory as f64)]);
-    lines.extend(table(&["SUBTREE", "ZNODES", "DATA", "MEMORY"], subtrees));
     lines
+        .extend(table(&["SUBTREE", "ZNODES", "DATA", "MEMORY"], subtree_rows(&top.subtrees, rows_max, "").into_iter()));
+    lines
+}
+
+/// The parts of a subtree follow it, indented.
+fn subtree_rows(subtrees: &[Subtree], rows_max: usize, indent: &str) -> Vec<Vec<String>> {
+    let mut rows = Vec::new();
+    for Subtree { path, znodes, bytes, memory, parts } in subtrees.iter().take(rows_max) {
+        rows.push(vec![format!("{indent}{path}"), grouped(*znodes), size(*bytes as f64), size(*memory as f64)]);
+        rows.extend(subtree_rows(parts, rows_max, &format!("{indent}  ")));
+    }
+    rows
 }
 
 /// How busy one server's threads are.

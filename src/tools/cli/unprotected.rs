@@ -42,7 +42,7 @@ fn peers(config: &Config) -> Option<&PeerOptions> {
 }
 
 fn needs_login(peers: &PeerOptions) -> bool {
-    let has_no_secret = |check: &Check| matches!(check, Check::Password(users) if users.has_empty_password());
+    let has_no_secret = |check: &Check| matches!(check, Check::Password(users) if users.get().has_empty_password());
     peers.sasl.as_ref().is_some_and(|sasl| sasl.is_required && !has_no_secret(&sasl.check))
 }
 
@@ -93,7 +93,7 @@ fn of_clients(Config { server, http, .. }: &Config) -> Vec<Risk> {
     let is_plain = server.listen.is_some_and(is_exposed);
     let needs_certificate = rules.tls.as_ref().is_some_and(Acceptor::requires_certificate);
     let is_open = is_plain || server.secure_listen.is_some_and(is_exposed) && !needs_certificate;
-    let has_empty_password = rules.sasl_users.as_ref().is_some_and(|users| users.has_empty_password());
+    let has_empty_password = rules.sasl_users.as_ref().is_some_and(|users| users.get().has_empty_password());
     let has_empty_digest = rules.auth.super_digest.as_ref().is_some_and(|digest| {
         let user = digest.split(':').next().unwrap_or_default();
         *digest == auth::generate_digest(&format!("{user}:"), rules.auth.digest_algorithm)
@@ -128,12 +128,13 @@ fn of_clients(Config { server, http, .. }: &Config) -> Vec<Risk> {
 fn of_http(Config { http, .. }: &Config) -> Vec<Risk> {
     let is_closed = |transport: &Transport| matches!(transport, Transport::Secure(tls) if tls.requires_certificate());
     let is_open = http.admin.as_ref().is_some_and(|admin| is_exposed(admin.address) && !is_closed(&admin.transport));
+    let is_shared = http.admin.as_ref().is_some_and(|admin| admin.is_shared);
     let accesses = [http.commands.snapshot, http.commands.restore, http.commands.control];
     let secure_metrics = http.secure_metrics.as_ref().filter(|(_, tls)| !tls.requires_certificate());
     vec![
         (is_open, "anybody can read the admin port: set admin.forceHttps and admin.needClientAuth"),
         (
-            is_open && http.console.policy.may_browse && !http.clients.requires_login,
+            is_open && is_shared && http.console.policy.may_browse && !http.clients.requires_login,
             "the admin port shows znode data to anybody, as far as ACLs allow: close it, or set admin.console.browse=false",
         ),
         (

@@ -29,6 +29,11 @@ pub(super) fn read(settings: &mut Settings) -> Result<Policy, ConfigError> {
     Ok(policy)
 }
 
+/// Whether the operator has turned the tree browser on, and not only left it on.
+pub(super) fn is_browsing_chosen(settings: &mut Settings) -> Result<bool, ConfigError> {
+    Ok(settings.text(BROWSE).is_some() && settings.boolean(BROWSE)?)
+}
+
 fn items(setting: &Setting) -> impl Iterator<Item = &str> {
     setting.value.split(',').map(str::trim).filter(|item| !item.is_empty())
 }

@@ -64,6 +64,8 @@ pub struct Machine {
     pub quota: Option<usize>,
     /// About how many shards the process's other limits allow.
     pub shards_max: usize,
+    /// The process's memory limit, in bytes.
+    pub memory: u64,
     /// Whether `cores` are reserved for this process.
     pub is_exclusive: bool,
     /// Returns the core that handles the interrupts of the disk that holds the given folder. Returns `None` unless
@@ -75,13 +77,21 @@ impl Machine {
     /// Creates a machine that has the exclusive `cores`. Its disks are not tied to any core, so `core_of_disk` always
     /// returns `None`.
     pub fn with_cores(cores: impl Into<Vec<usize>>) -> Self {
-        Self { cores: cores.into(), quota: None, shards_max: usize::MAX, is_exclusive: true, core_of_disk: |_| None }
+        Self {
+            cores: cores.into(),
+            quota: None,
+            shards_max: usize::MAX,
+            memory: u64::MAX,
+            is_exclusive: true,
+            core_of_disk: |_| None,
+        }
     }
 
     /// The same machine, for a process with this memory limit in bytes.
     #[must_use]
     pub fn within(self, memory: u64) -> Self {
-        Self { shards_max: self.shards_max.min((memory / MEMORY_PER_SHARD) as usize), ..self }
+        let shards_max = self.shards_max.min((memory / MEMORY_PER_SHARD) as usize);
+        Self { shards_max, memory: self.memory.min(memory), ..self }
     }
 }
 

@@ -12,6 +12,7 @@ use zoo_runtime::tls::{Acceptor, ClientAuth};
 use super::credentials::Monitors;
 use super::error::ConfigError;
 use super::key::{Key, Protection, declare, key};
+use super::listen::{Host, Listen};
 use super::notices::NoticeKind;
 use super::settings::Settings;
 use super::storage::Folders;
@@ -58,7 +59,7 @@ pub(super) fn read(
 ) -> Result<Options, ConfigError> {
     // As in Apache's server, any value other than `false` enables the admin server.
     let is_enabled = settings.get(ENABLE_SERVER).value != "false";
-    let admin = is_enabled.then(|| admin_port(settings, monitors, server.ensemble.is_some())).transpose()?;
+    let admin = is_enabled.then(|| admin_port(settings, monitors, server)).transpose()?;
     let idle_ms = settings.lenient_int(IDLE_TIMEOUT).max(0).unsigned_abs();
     let interval = Duration::from_millis(settings.lenient_int(RATE_LIMIT).max(0).unsigned_abs().into());
     let is_prometheus = selects_prometheus(settings);
@@ -99,8 +100,20 @@ pub(super) fn read(
     })
 }
 
-fn admin_port(settings: &mut Settings, monitors: &mut Monitors, is_member: bool) -> Result<AdminPort, ConfigError> {
-    let address = listen::read_with_default(settings, [ADMIN_ADDRESS, ADMIN_PORT])?.address();
+fn admin_port(
+    settings: &mut Settings,
+    monitors: &mut Monitors,
+    server: &server::options::Options,
+) -> Result<AdminPort, ConfigError> {
+    let has_own_address = settings.text(ADMIN_ADDRESS).is_some();
+    let mut listen = listen::read_with_default(settings, [ADMIN_ADDRESS, ADMIN_PORT])?;
+    if !has_own_address {
+        listen.host = widest_client_host(server);
+    }
+    let address = listen.address();
+    // Probes on this machine must not depend on the address of the client port.
+    let has_loopback_too = !has_own_address && listen.host.is_some_and(|host| !host.ip.to_canonical().is_loopback());
+    let is_shared = has_own_address || console::is_browsing_chosen(settings)?;
     let [forced, unified, needs_certificate] =
         [FORCE_HTTPS, UNIFIED, NEED_CERTIFICATE].map(|key| settings.enabled(key));
     if let (None, Some(setting)) = (&forced, &needs_certificate) {
@@ -113,7 +126,14 @@ fn admin_port(settings: &mut Settings, monitors: &mut Monitors, is_member: bool)
         tls::admin_port(settings, monitors, forced.or(unified), client_auth)?.map_or(Transport::Plain, secured);
     let is_default = settings.text(ADMIN_PORT).is_none();
     // As in Apache, a member keeps running without its admin port, because the quorum may need its vote.
-    Ok(AdminPort { address, is_required: !is_default && !is_member, is_default, transport })
+    let is_required = !is_default && server.ensemble.is_none();
+    Ok(AdminPort { address, has_loopback_too, is_shared, is_required, is_default, transport })
+}
+
+/// The address of the client port that most machines reach. `None` stands for all interfaces.
+fn widest_client_host(server: &server::options::Options) -> Option<Host> {
+    let hosts = [server.listen, server.secure_listen].into_iter().flatten().map(|address| Listen::from(address).host);
+    hosts.min_by_key(|host| host.map(|host| host.ip.to_canonical().is_loopback())).flatten()
 }
 
 fn access(settings: &mut Settings, key: Key) -> Option<Access> {
@@ -167,7 +187,7 @@ fn command_path(settings: &mut Settings) -> Result<String, ConfigError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{Config, Listen, Machine, Source, load};
+    use crate::config::{Config, Machine, Source, load};
 
     fn config(settings: &[(&str, &str)]) -> Result<Config, ConfigError> {
         let source = Source::Arguments { port: 2181, data_dir: "/d".into(), tick_ms: None, max_client_cnxns: None };
@@ -189,6 +209,20 @@ mod tests {
     fn a_server_without_a_configuration_stays_on_loopback() {
         let http = load(&Source::Default, &[], &Machine::with_cores([0])).unwrap().http;
         assert_eq!(Listen::from(http.admin.unwrap().address).to_string(), "127.0.0.1:8080");
+    }
+
+    #[test]
+    fn the_admin_port_follows_the_client_port_unless_it_has_an_address() {
+        let admin = |settings: &[(&str, &str)]| {
+            let admin = config(settings).unwrap().http.admin.unwrap();
+            (Listen::from(admin.address).to_string(), admin.has_loopback_too, admin.is_shared)
+        };
+        let bound = ("clientPortAddress", "192.0.2.1");
+        assert_eq!(admin(&[]), ("*:8080".to_owned(), false, false));
+        assert_eq!(admin(&[("clientPortAddress", "127.0.0.2")]), ("127.0.0.2:8080".to_owned(), false, false));
+        assert_eq!(admin(&[bound]), ("192.0.2.1:8080".to_owned(), true, false));
+        assert_eq!(admin(&[bound, ("admin.console.browse", "true")]), ("192.0.2.1:8080".to_owned(), true, true));
+        assert_eq!(admin(&[bound, ("admin.serverAddress", "0.0.0.0")]), ("*:8080".to_owned(), false, true));
     }
 
     #[test]

@@ -91,7 +91,7 @@ pub(super) fn check(property: &Setting, settings: &Settings) -> Result<(), Confi
         }
         "jdk.tls.client.cipherSuites" if has_tls => "use ssl.quorum.ciphersuites instead",
         "jdk.tls.namedGroups" | "jdk.tls.server.SignatureSchemes" | "jdk.tls.client.SignatureSchemes" if has_tls => {
-            "remove it if X25519, P-256 and P-384, and signatures with SHA-2 or Ed25519 are acceptable"
+            "remove it if X25519MLKEM768, X25519, P-256 and P-384, and signatures with SHA-2 or Ed25519 are acceptable"
         }
         // Every other port refuses to start without a trust store of its own.
         "javax.net.ssl.trustStore"

@@ -291,6 +291,7 @@ fn assemble(
     server.tree.value_bytes_max = server.shard.core.value_bytes_max();
     security::read(settings, &mut monitors, secure_by, &mut server)?;
     let pending_krb5_conf = sasl::read(settings, &mut server)?;
+    sasl::watch_passwords(settings, &server, &mut monitors);
     monitors.add_peers(&server);
     access::read(settings, &mut server)?;
     let mut http = http::read(settings, &mut monitors, &folders, &server)?;
@@ -299,6 +300,7 @@ fn assemble(
     let archive = backup::read(settings, &folders, &mut server)?;
     let memory_limit = memory::read(settings, &mut server)?;
     let machine = machine.clone().within(memory_limit.unwrap_or(u64::MAX));
+    let machine = memory::fit_requests(settings, &server, machine)?;
     cores::read(settings, &machine, &folders.data_log_dir, &mut server)?;
     if let Some(id) = my_id.filter(|id| *id > 254 && server.pipeline.extended_types) {
         let problem = format!("server id {id} is too large for extendedTypesEnabled=true");
@@ -306,6 +308,7 @@ fn assemble(
     }
     if let Some(ensemble) = &mut server.ensemble {
         ensemble.replica.packet_bytes_max = server.storage.record_len_max;
+        ensemble.replica.clients_must_log_in = http.clients.requires_login;
     }
     describe(&mut server, quorum.as_ref());
     let (notices, dropped_protection) = Default::default();

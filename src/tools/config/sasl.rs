@@ -3,17 +3,21 @@
 //! As in Apache, a section with `Krb5LoginModule` selects GSSAPI. Any other section selects DIGEST-MD5, whatever its
 //! login module is.
 
+mod reload;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;
 
 use zoo_core::pipeline::auth::digest_md5::{Account, Users};
 use zoo_runtime::client::sasl::Sasl;
+use zoo_runtime::current::Current;
 use zoo_runtime::os::net::kerberos::{self, Login};
 use zoo_runtime::server::options::{Options, SaslOptions};
 use zoo_runtime::server::peer_sasl::{Check, PeerSasl, Proof};
 use zoo_runtime::server::principals::{IdRules, Rule};
 
+pub(super) use self::reload::watch_passwords;
 use super::error::{ConfigError, ErrorKind, Location};
 use super::jaas::{self, LoginModule};
 use super::key::{declare, key};
@@ -77,7 +81,7 @@ pub(super) fn read(settings: &mut Settings, options: &mut Options) -> Result<Opt
         ensemble.peers.sasl = peers;
     }
     options.shard.sasl = (passwords.is_some() || kerberos.is_some()).then(|| SaslOptions {
-        users: Users::new(passwords.unwrap_or_default()),
+        users: Current::new(Users::new(passwords.unwrap_or_default())),
         kerberos,
         ids,
     });
@@ -186,11 +190,11 @@ fn peers(settings: &mut Settings, jaas: Option<&Jaas>, is_member: bool) -> Resul
     let jaas = jaas.ok_or_else(|| enabled.refuse("needs a JAAS file", advice))?;
     let proof = match jaas.login(&learner)? {
         Some(login) => Proof::Ticket { login, service },
-        None => Proof::Password(jaas.account(&learner)?),
+        None => Proof::Password(Current::new(jaas.account(&learner)?)),
     };
     let check = match jaas.acceptor(&server)? {
         Some(login) => Check::Ticket { own: own_principals(&login, &proof), login },
-        None => Check::Password(Users::new(jaas.passwords(&server)?)),
+        None => Check::Password(Current::new(Users::new(jaas.passwords(&server)?))),
     };
     let fips = settings.iter().find(|(key, setting)| *key == "fips-mode" && setting.value.eq_ignore_ascii_case("true"));
     if let Some((_, fips)) = fips.filter(|_| matches!(check, Check::Password(_)) || matches!(proof, Proof::Password(_)))

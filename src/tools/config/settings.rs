@@ -60,7 +60,7 @@ impl Setting {
     }
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Settings {
     /// The file that was read, if there was one.
     pub(super) file: Option<Location>,

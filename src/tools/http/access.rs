@@ -60,7 +60,7 @@ pub(super) async fn log_in(
     let identities = match password {
         Password::Digest(credentials) => auth::authenticate("digest", credentials, address, &rules.auth).ok(),
         Password::Sasl { user, password } => {
-            let is_right = rules.sasl_users.as_ref().is_some_and(|users| users.has_password(user, password));
+            let is_right = rules.sasl_users.as_ref().is_some_and(|users| users.get().has_password(user, password));
             is_right.then(|| auth::sasl_identities(&rules.sasl_ids.id_of(user), &rules.auth))
         }
     };

@@ -28,7 +28,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         let (context, format) = (context.clone(), format.clone());
         let nearly_full =
             health_for(&context, peer, request.headers()).map(|health| health.nearly_full).unwrap_or_default();
-        let reader = reader(&context, peer, request.headers(), Vec::new());
+        let reader = reader(&context, peer, request.headers(), Vec::new()).ok();
         move |reports: StatusReports| {
             let mut inspection = reports.for_reader(reader).finish();
             inspection.status.health = inspection.status.health.map(|health| Health { nearly_full, ..health });

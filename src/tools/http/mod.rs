@@ -26,6 +26,7 @@
 mod accept;
 mod access;
 pub(crate) mod ask;
+mod audience;
 mod budget;
 mod command_state;
 mod commands;

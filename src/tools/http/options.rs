@@ -13,6 +13,7 @@ use zoo_core::pipeline::auth;
 use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::quorum::HostPort;
 use zoo_runtime::admin::credentials::Credentials;
+use zoo_runtime::current::Current;
 use zoo_runtime::server::audit;
 use zoo_runtime::server::options::{self, ClientNames};
 use zoo_runtime::tls::Acceptor;
@@ -56,7 +57,7 @@ pub struct ClientRules {
     /// A client needs an identity in one of these schemes (`enforce.auth.schemes`), unless the set is empty.
     pub enforced_schemes: BTreeSet<String>,
     /// The users that may log in with SASL DIGEST-MD5. `None` if there are none.
-    pub sasl_users: Option<Users>,
+    pub sasl_users: Option<Current<Users>>,
     /// How their names become `sasl` ids.
     pub sasl_ids: zoo_runtime::server::principals::IdRules,
     /// The TLS configuration of the client ports.
@@ -135,6 +136,10 @@ pub struct CommandOptions {
 pub struct AdminPort {
     /// The listen address.
     pub address: SocketAddr,
+    /// Whether the same port also opens on 127.0.0.1.
+    pub has_loopback_too: bool,
+    /// Whether the operator lets other machines see clients and znodes there, as far as the client port would.
+    pub is_shared: bool,
     /// If true, startup fails when this port cannot be opened. If false, the server only logs a warning.
     pub is_required: bool,
     /// Whether the operator has left the choice of the port to the server.

@@ -142,6 +142,11 @@ impl Drop for HttpServer {
 fn bind(options: &Options) -> Result<Vec<(Interface, listener::StdListener, Transport)>, StartError> {
     let mut sockets = Vec::new();
     if let Some(admin) = &options.admin {
+        if admin.has_loopback_too {
+            // Another server on this machine may have it.
+            let local = listener::bind_for_tokio((Ipv4Addr::LOCALHOST, admin.address.port()).into(), BACKLOG);
+            sockets.extend(local.ok().map(|socket| (Interface::Admin, socket, admin.transport.clone())));
+        }
         match bind_admin_port(admin) {
             Ok(socket) => sockets.push((Interface::Admin, socket, admin.transport.clone())),
             Err(error) if admin.is_required => return Err(StartError::Bind(Interface::Admin, error)),

@@ -17,14 +17,14 @@ use super::context::Context;
 use super::exchange::{Peer, Request, is_proxied};
 use super::failure::Failure;
 use super::options::ClientRules;
-use super::{access, origin};
+use super::{access, audience, origin};
 
 /// The name of the HTTP header that carries the user's login token.
 pub(super) const TOKEN: &str = "x-zoo-login";
 
 /// Returns the user's identities. Fails if the client port would reject a client with these identities.
 pub(super) fn authorize(context: &Context, peer: &Peer, request: &Request) -> Result<Vec<Id<'static>>, Failure> {
-    admitted(context, identities(context, peer, request.headers())?)
+    admitted(context, peer, request.headers(), identities(context, peer, request.headers())?)
 }
 
 /// Like [`authorize`], for a reader that may be a script, and that has proved these identities in another way.
@@ -46,21 +46,22 @@ pub(super) fn authorize_reader(
             is_proxied(headers),
         )?);
     }
-    admitted(context, proved)
+    admitted(context, peer, headers, proved)
 }
 
 /// The identities that decide which names of znodes a report shows. Reports also serve those who may not browse the tree,
-/// but only their logins count then.
+/// but only their logins count then. Fails for those who get only figures.
 pub(super) fn reader(
     context: &Context,
     peer: &Peer,
     headers: &HeaderMap,
     mut proved: Vec<Id<'static>>,
-) -> Vec<Id<'static>> {
+) -> Result<Vec<Id<'static>>, Failure> {
     let login = |token: &HeaderValue| context.console.login(token.as_bytes(), peer.address.ip());
     proved.extend(headers.get(TOKEN).and_then(login).into_iter().flatten());
     proved.extend(authorize_reader(context, peer, headers, proved.clone()).into_iter().flatten());
-    proved
+    audience::check(context, peer, headers, &proved)?;
+    Ok(proved)
 }
 
 /// Returns the [`reader`] of the paths of ephemerals and watches. Where clients must log in, a stranger sees none. A
@@ -71,7 +72,7 @@ pub(super) fn authorize_paths(
     headers: &HeaderMap,
     proved: Vec<Id<'static>>,
 ) -> Result<Vec<Id<'static>>, Failure> {
-    let (rules, proved) = (&context.options.clients, reader(context, peer, headers, proved));
+    let (rules, proved) = (&context.options.clients, reader(context, peer, headers, proved)?);
     let counts = |id: &Id<'_>| ["super", "sasl"].contains(&&*id.scheme) || rules.enforced_schemes.contains(&*id.scheme);
     if !rules.requires_login || peer.certificate_subject.is_some() || proved.iter().any(counts) {
         return Ok(proved);
@@ -89,7 +90,13 @@ pub(super) fn health_for(context: &Context, peer: &Peer, headers: &HeaderMap) ->
     Ok(if may_read { health } else { health.without_names() })
 }
 
-fn admitted(context: &Context, identities: Vec<Id<'static>>) -> Result<Vec<Id<'static>>, Failure> {
+fn admitted(
+    context: &Context,
+    peer: &Peer,
+    headers: &HeaderMap,
+    identities: Vec<Id<'static>>,
+) -> Result<Vec<Id<'static>>, Failure> {
+    audience::check(context, peer, headers, &identities)?;
     if !auth::is_admitted(&identities, &context.options.clients.enforced_schemes) {
         let message = "This server requires clients to authenticate. Log in to see znodes.";
         return Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message));

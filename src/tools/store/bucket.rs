@@ -110,9 +110,8 @@ fn describe(error: &Error) -> String {
             text = format!("{text}: {cause}");
         }
     }
-    // After its message, a response may repeat the request, and with it the session token.
-    let text = text.split_inclusive("</Message>").next().unwrap_or_default();
-    // The JSON parser quotes an unexpected string, which may be an issued token.
+    // The parsers quote what they did not expect. That may be an issued token, or a proxy's page with the status 200.
+    let text = text.split('`').next().unwrap_or_default();
     let text = text.split(" string \"").next().unwrap_or_default();
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

@@ -7,6 +7,7 @@ use hyper::header::LOCATION;
 use object_store::ClientOptions;
 use object_store::client::{HttpConnector, HttpRequestBody};
 use tokio::time::timeout;
+use url::Url;
 
 use super::transport::Connector;
 
@@ -33,12 +34,12 @@ pub fn download(url: &str) -> Result<Vec<u8>, String> {
 async fn get(url: &str) -> Result<Vec<u8>, Box<dyn Error>> {
     let client =
         Connector { response_len_max: LEN_MAX, prefix: "" }.connect(&ClientOptions::new().with_allow_http(true))?;
-    let mut url = url.to_owned();
+    let mut url = Url::parse(url)?;
     for _ in 0..=REDIRECTS_MAX {
-        let response = client.execute(hyper::Request::get(&url).body(HttpRequestBody::empty())?).await?;
+        let response = client.execute(hyper::Request::get(url.as_str()).body(HttpRequestBody::empty())?).await?;
         let status = response.status();
         match response.headers().get(LOCATION) {
-            Some(next) if status.is_redirection() => url = next.to_str()?.to_owned(),
+            Some(next) if status.is_redirection() => url = url.join(next.to_str()?)?,
             _ if status.is_success() => return Ok(response.into_body().bytes().await?.into()),
             _ => return Err(format!("HTTP status {status}").into()),
         }

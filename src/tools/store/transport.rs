@@ -1,7 +1,7 @@
 //! Gives `object_store` an HTTP client from the crates that the server has anyway.
 
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
@@ -14,6 +14,7 @@ use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpService,
 };
 use object_store::{ClientConfigKey, ClientOptions};
+use regex_lite::Regex;
 use rustls::{ClientConfig, RootCertStore};
 use tokio::time::timeout;
 
@@ -24,6 +25,10 @@ const SILENCE_MAX: Duration = Duration::from_secs(20);
 const UPLOAD_SPEED_MIN: usize = 64 << 10;
 /// S3 closes a connection that is idle for 20 s.
 const IDLE_MAX: Duration = Duration::from_secs(15);
+
+/// The code of an error is near the start of its page, and short.
+const CODE_SEARCH_LEN: usize = 4096;
+const CODE_LEN_MAX: usize = 48;
 
 /// Trusts the system's certificate authorities, or those in `SSL_CERT_FILE`.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +44,7 @@ impl HttpConnector for Connector {
         let allows_http = options.get_config_value(&ClientConfigKey::AllowHttp);
         let allows_http = allows_http.is_some_and(|it| ["1", "true", "on", "yes", "y"].contains(&&*it.to_lowercase()));
         let tls = ClientConfig::builder_with_provider(Arc::new(zoo_runtime::tls::crypto::provider()));
-        let tls = tls.with_safe_default_protocol_versions().expect("ring supports the default versions");
+        let tls = tls.with_safe_default_protocol_versions().expect("AWS-LC supports the default versions");
         // Plain HTTP needs no roots, so only a request with TLS fails without them.
         let (tls, has_roots) = match tls.clone().with_native_roots() {
             Ok(tls) => (tls, true),
@@ -82,8 +87,24 @@ impl HttpService for Transport {
         let response = timeout(SILENCE_MAX + upload_time, self.client.request(request)).await.map_err(|_| silent())?;
         // Every request of the archive can be repeated, so it does not matter whether the store has received it.
         let (head, body) = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?.into_parts();
-        Ok(HttpResponse::from_parts(head, collect(body, self.connector.response_len_max).await?.into()))
+        let body = collect(body, self.connector.response_len_max).await?;
+        let body = if head.status.is_success() { body } else { only_code(&body) };
+        Ok(HttpResponse::from_parts(head, body.into()))
     }
+}
+
+/// Reduces an error page to the service's code for the error. The rest may repeat the request, and so its secrets, in any
+/// encoding, and `object_store` puts the whole page into its errors.
+fn only_code(page: &[u8]) -> Vec<u8> {
+    // XML has the codes of the stores, and JSON those of the services that issue tokens.
+    static CODE: LazyLock<Regex> = LazyLock::new(|| {
+        let word = "((?:[A-Z]{0,4}[._]?[A-Z]?[a-z]{1,16}(?:SHA256|MD5)?){1,10}[A-Z]{0,4})";
+        Regex::new(&format!(r#"<Code>{word}</Code>|"(?:error|reason)"\s*:\s*"{word}""#)).expect("the pattern is valid")
+    });
+    let start = String::from_utf8_lossy(&page[..page.len().min(CODE_SEARCH_LEN)]);
+    let code = CODE.captures(&start).and_then(|found| found.get(1).or_else(|| found.get(2)));
+    let code = code.map(|code| code.as_str()).filter(|code| code.len() <= CODE_LEN_MAX);
+    code.map(|code| format!("<Error><Code>{code}</Code></Error>").into_bytes()).unwrap_or_default()
 }
 
 async fn collect(mut body: Incoming, len_max: usize) -> Result<Vec<u8>, HttpError> {
@@ -105,4 +126,25 @@ fn silent() -> HttpError {
 
 fn failure(kind: HttpErrorKind, text: &str) -> HttpError {
     HttpError::new(kind, io::Error::other(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_code_of_an_error_page_is_kept() {
+        for (page, code) in [
+            ("<?xml?><Error><Code>InvalidAccessKeyId</Code><Message>IQoJb3</Message></Error>", "InvalidAccessKeyId"),
+            ("<Error><Code>KMS.NotFoundException</Code></Error>", "KMS.NotFoundException"),
+            ("<Error><Code>XAmzContentSHA256Mismatch</Code></Error>", "XAmzContentSHA256Mismatch"),
+            (r#"{"error": "invalid_grant", "error_description": "IQoJb3"}"#, "invalid_grant"),
+            ("<a href=\"mailto:admin?body=token%3A%20IQoJb3JpZ2lu%2F\">", ""),
+            ("<Error><Code>IQoJb3JpZ2luX2VjEXAMPLE/made+Up==</Code></Error>", ""),
+            ("<Error><Code>SVFvSmIzSnBaMmx1WDJWakVYQU1QTEU</Code></Error>", ""),
+        ] {
+            let kept = String::from_utf8(only_code(page.as_bytes())).unwrap();
+            assert_eq!(kept.trim_start_matches("<Error><Code>").trim_end_matches("</Code></Error>"), code, "{page}");
+        }
+    }
 }

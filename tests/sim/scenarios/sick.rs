@@ -84,6 +84,21 @@ fn a_follower_that_has_lost_its_leader_closes_its_holders_before_their_sessions_
     }
 }
 
+/// The server with the longer limit is the leader in one of the runs, and a follower in the others.
+#[test]
+fn a_member_with_a_longer_sync_limit_also_closes_its_holders_in_time() {
+    for host in 0..3 {
+        play(Plan { patient: Some(host), ..with_holders(0) }, |world| {
+            world.cast::<1>();
+            world.seat((host + 1) % 3, host);
+            world.clients.iter_mut().filter(|it| it.is_holder).for_each(|holder| holder.only_server = Some(host));
+            let session = world.clients.last().expect("a holder").session;
+            world.sicken(host, Sickness::CutOff, FOR_GOOD);
+            world.must("the longest session expires", |world| world.ledger.model.is_over(session));
+        });
+    }
+}
+
 #[test]
 fn a_sick_leader_is_replaced_soon_and_the_followers_keep_their_clients() {
     use Sickness::{CutOff, Deaf, Frozen, HungDisk, Mute, Silent};

@@ -464,7 +464,7 @@ def test_editing(browser, start_console):
         browser.click("button", "Edit data")
         browser.click("dialog button", "Hex")
         browser.fill("textarea", "00 ff fb")
-        browser.click("[type=submit]")
+        browser.click(".problem button", "Overwrite")
         browser.wait_text("pre.hex", "00 ff fb")
         assert client.get("/app/café")[1] == b"\x00\xff\xfb"
 
@@ -515,10 +515,14 @@ def test_an_edit_spares_a_new_znode_with_the_same_path(browser, start_console):
         browser.wait_text("pre", "holder 3")
         browser.click("button", "Edit data")
         browser.fill("textarea", "saved")
-        browser.run("{ const send = fetch; fetch = (...all) => send(...all).then(() => Promise.reject(new TypeError())); }")
+        browser.run("{ window.realFetch = fetch; fetch = (...all) => realFetch(...all).then(() => Promise.reject(new TypeError())); }")
         browser.click("[type=submit]")
         browser.wait_text(".problem", "may have succeeded")
         assert client.get("/lock").data == b"saved"
+        browser.run("fetch = realFetch")
+        browser.click("[type=submit]")
+        browser.wait_gone("dialog")
+        assert client.exists("/lock")["version"] == 1, "the page has recognized its own change"
 
 
 @pytest.mark.parametrize("leader", ["zoo", pytest.param("apache", marks=pytest.mark.apache)])
@@ -775,8 +779,8 @@ def test_finding_owners_and_json(browser, new_ensemble):
         browser.click("[type=submit]")
         browser.wait_text(".problem", "was valid JSON")
         assert Client(own).get("/app").data == b'{"a": 1}'
-        browser.click("[type=submit]")
-        wait_for("the second click saves", lambda: owner.get("/app").data == b'{"a": 1')
+        browser.click(".problem button", "Save anyway")
+        wait_for("the other button saves", lambda: owner.get("/app").data == b'{"a": 1')
 
 
 @pytest.mark.chromium
@@ -836,10 +840,12 @@ def test_deleting_a_subtree(browser, new_ensemble):
         create(client, "/jobs/a/late")
         browser.click("[type=submit]")
         browser.wait_text(".problem", "has created a znode here since the count")
-        assert client.sync() == 0 and client.exists("/jobs/a/late")
-        left = sum(1 + len(client.children(path)) for path in ("/jobs/a", "/jobs/kept") if client.exists(path))
-        browser.wait_text("dialog b", f"{left + 1 + bool(client.exists('/jobs/owned')):,} znodes")
-        browser.click("[type=submit]")
+        browser.wait_text("dialog b", "1,506 znodes")
+        client.set("/jobs/owned", b"new")
+        browser.click(".problem button", "Delete anyway")
+        browser.wait_text(".problem", "has changed a znode here since the count")
+        assert client.sync() == 0 and len(client.children("/jobs/a")) == 1501
+        browser.click(".problem button", "Delete anyway")
         browser.wait_text(".crumbs [aria-current]", "root")
         assert client.sync() == 0 and sorted(client.children("/")) == ["jobs-2", "zookeeper"]
 
@@ -858,6 +864,11 @@ def test_the_batches_of_a_deletion(new_ensemble, leader):
     counted = api(server, "subtree", {"path": "/wide"})
     first, second = delete("/wide", counted["zxid"]), delete("/wide", counted["zxid"])
     assert (first["isDone"], second["isDone"], first["deleted"] + second["deleted"], counted["znodes"]) == (False, True, 801, 801)
+
+    create_all(client, ["/acl", "/acl/a"])
+    shown = api(server, "subtree", {"path": "/acl"})
+    assert client.ask(Op.SET_ACL, set_acl_body("/acl/a", [(READ, "world", "anyone")], -1)).err == 0
+    assert api(server, "edit", {"op": "deleteall", "path": "/acl", **shown}, post=True)["code"] == "BADVERSION"
 
     create(client, "/wide")
     assert delete("/wide", counted["zxid"])["code"] == "NOTEMPTY" and client.exists("/wide"), "it is not the counted one"
@@ -899,8 +910,13 @@ def test_no_edit_loses_the_text(browser, start_console):
         shoot(browser, "conflict")
         assert client.get("/config").data == b"theirs", "the kept text is still based on the old value"
 
-        api(server, "logout", post=True, headers={"X-Zoo-Login": browser.run("sessionStorage.getItem('login')")})
+        browser.run("document.querySelector('dialog .problem').replaceChildren()")
         browser.click("[type=submit]")
+        browser.wait_text(".problem button", "Overwrite")
+        assert client.get("/config").data == b"theirs", "a repeated confirmation overrides nothing"
+
+        api(server, "logout", post=True, headers={"X-Zoo-Login": browser.run("sessionStorage.getItem('login')")})
+        browser.click(".problem button", "Overwrite")
         browser.wait_text(".problem", "Your login has expired")
         browser.click("dialog button", "Log in")
         log_in(browser, "bob", "right")

@@ -83,7 +83,12 @@ def test_top_names_clients_paths_and_subtrees(start_admin):
     # These events outweigh the earlier requests, so the sample cannot miss them.
     writer.ask_all(Op.SET_DATA, [set_data_body("/app/blob", b"", -1)] * 5000)
     assert top(server, "--sort", "events")["clients"][0]["client"] == "ip:127.0.0.4"
-    wait_for("both shards have measured their work", lambda: {"shard-0", "shard-1"} <= {one["thread"] for one in top(server)["threads"]})
+
+    def measured():
+        # With two cores, the replica shares the thread of shard 0.
+        return {one["thread"].removeprefix("replica+") for one in top(server)["threads"]}
+
+    wait_for("both shards have measured their work", lambda: {"shard-0", "shard-1"} <= measured())
     table = run("top", "--server", admin_address(server), "--last", "1m").splitlines()
     assert table[3].split()[0] == "CLIENT" and table[4].split()[0] == "ip:127.0.0.2", table
     assert table[1].startswith("Busiest threads: ") and "shard-1" in table[1], table

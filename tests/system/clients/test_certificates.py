@@ -333,9 +333,10 @@ def test_check_reports_what_is_unprotected(tmp_path):
         "clients need no login",
         "ACLs are not checked",
         "anybody can read the admin port",
-        "the admin port shows znode data to anybody, as far as ACLs allow",
         "a client that can change the ACL of / can run admin commands",
     ]
+    shared = {"clientPort": 2181, "admin.serverAddress": "0.0.0.0"}
+    assert "the admin port shows znode data to anybody, as far as ACLs allow" in risks(shared)
     secure = {
         "secureClientPort": 2281,
         "sslQuorum": "true",

@@ -62,7 +62,7 @@ def check_notices(folder):
         assert words in text, words
     assert '"liburing"' in listing and ROOT not in listing + text
     names = {each["name"] for each in bom["components"]}
-    assert {"glommio", "ring", "zoo_core"} <= names and not {"criterion", "h2", "cc", "syn", "windows-sys"} & names
+    assert {"glommio", "aws-lc-sys", "zoo_core"} <= names and not {"criterion", "h2", "cc", "syn", "windows-sys"} & names
     return names
 
 

@@ -49,7 +49,7 @@ def test_newest_headers():
         run("cp", "--recursive", "--dereference", root / "usr/include", include)
 
     def check(variable, cwd):
-        cargo = f"{variable} cargo check --locked --manifest-path {shlex.quote(ROOT)}/Cargo.toml -p glommio -p ring"
+        cargo = f"{variable} cargo check --locked --manifest-path {shlex.quote(ROOT)}/Cargo.toml -p glommio -p aws-lc-sys"
         run(
             "unshare",
             "--mount",

@@ -174,11 +174,16 @@ def test_a_session_ends_in_a_mixed_ensemble(new_ensemble, kinds):
     assert ensemble.start([1]) == leader
     asked, waiter = kinds.index("zoo") + 1, Client(ensemble[leader], timeout_ms=600_000)
     for host in ensemble.ids:
-        check_end(ensemble, host, asked, waiter, is_in_order=ensemble[host].kind == "zoo")
+        if "zoo" in (ensemble[host].kind, ensemble[leader].kind):
+            check_end(ensemble, host, asked, waiter, is_in_order=ensemble[host].kind == "zoo")
     holder = hold(ensemble[leader])
     assert Client(ensemble[asked]).sync() == OK
-    run(ensemble, "end-session", holder.session, *SUPER)
-    assert not is_locked(waiter)
+    if ensemble[leader].kind == "apache":
+        assert "the leader is an Apache server" in run(ensemble, "end-session", holder.session, *SUPER, code=1)
+        assert holder.set("/lock", b"mine").err == OK
+    else:
+        run(ensemble, "end-session", holder.session, *SUPER)
+        assert not is_locked(waiter)
 
 
 def logs_debug(ensemble, member):

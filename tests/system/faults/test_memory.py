@@ -1,6 +1,7 @@
 """Under a memory limit, writes that add data are rejected before memory runs out. Everything else keeps working."""
 
 import contextlib
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,19 @@ def test_configured_limit(start_server):
     server = start_server(CONFIG | {"zoo.memory": "128m"})
     assert "os.memory.max=128MB" in server.four_letters("envi")
     assert refuses_and_resumes(server) == 64 * MIB // 500_000 + 1
+
+
+def test_the_largest_requests_fit_beside_a_full_tree(start_server, new_server):
+    """The harness checks the peak."""
+    size = 11_700_000
+    code, said = new_server(CONFIG | {"zoo.memory": "128m", "jute.maxbuffer": 2 * size}).fails_to_start()
+    assert code == 2 and "jute.maxbuffer" in said and "use at most 11744051" in said, said
+    server = start_server(CONFIG | {"zoo.memory": "128m", "jute.maxbuffer": size + 1000})
+    clients = [Client(server) for _ in range(12)]
+    assert clients[0].create("/large", bytes(size)).err == OK
+    fill_memory(clients[0])
+    with ThreadPoolExecutor(len(clients)) as pool:
+        assert set(pool.map(lambda client: client.set("/large", bytes(size)).err, clients)) == {OK}
 
 
 def test_a_quota_that_is_too_high_exhausts_no_memory(start_server):

@@ -29,7 +29,8 @@ def answer(certificate, port, message):
     except OSError:
         return b""
 
-observer = struct.pack(">iqiqiqi", 16, 0, 20, 77, 0x10000, 0, -1)
+# With these capabilities, the leader answers that the server is unlisted.
+observer = struct.pack(">iqiqiq4sii", 16, 0, 28, 77, 0x10000, 0, b"zooc", 0x1A7, -1)
 vote = struct.pack(">qqi", -65536, 77, 11) + b"127.0.0.1:1" + struct.pack(">iiqqqqi", 40, 0, 77, 0, 1, 0, 1)
 for ports, message in (((2881, 2882, 2883), observer), ((3881, 3882, 3883), vote)):
     assert any(answer("members/zk2/member.pem", port, message) for port in ports), "the probe does not work"

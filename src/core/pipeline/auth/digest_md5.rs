@@ -13,6 +13,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::Arc;
 
 use md5::{Digest, Md5};
 use thiserror::Error;
@@ -93,12 +94,17 @@ const NONCE_COUNT: &str = "00000001";
 
 /// Users and their passwords. The passwords must never be logged.
 #[derive(Clone, PartialEq, Eq, Default)]
-pub struct Users(BTreeMap<String, String>);
+pub struct Users(Arc<BTreeMap<String, String>>);
 
 impl Users {
     /// Takes a map from user name to password.
-    pub const fn new(passwords: BTreeMap<String, String>) -> Self {
-        Self(passwords)
+    pub fn new(passwords: BTreeMap<String, String>) -> Self {
+        Self(Arc::new(passwords))
+    }
+
+    /// Whether `user` has the same password here and in `other`.
+    pub fn agrees_on(&self, user: &str, other: &Self) -> bool {
+        self.0.get(user) == other.0.get(user)
     }
 
     /// Whether there is such a user.

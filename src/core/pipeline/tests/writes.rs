@@ -166,13 +166,12 @@ fn sequential_names_are_the_parents_stored_cversion() {
             parent_cversion,
         })
     };
-    replay(&mut bench.pipeline, OpCode::CREATE, &child("/q/x", i32::MAX));
-    assert_eq!(bench.create("/q/", 2).path(), "/q/2147483647");
-    assert_eq!(
-        bench.create("/q/", 2).err(),
-        ErrorCode::NODE_EXISTS,
-        "the counter stays at its maximum, because Apache never decreases it"
-    );
+    replay(&mut bench.pipeline, OpCode::CREATE, &child("/q/x", i32::MAX - 1));
+    assert_eq!(bench.create("/q/", 2).path(), "/q/2147483646");
+    // The counter stays at its maximum, so another prefix would get the same number.
+    assert_eq!(bench.create("/q/a-", 2).err(), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(bench.create("/q/b-", 3).err(), ErrorCode::BAD_ARGUMENTS);
+    assert_eq!(bench.create("/q/plain", 0).path(), "/q/plain");
 }
 
 #[test]

@@ -12,7 +12,7 @@ use crate::replica::message::{CloseReason, ConnectionId};
 use crate::storage::log::format::{RECORD_HEADER_LEN, batch_cost};
 use crate::storage::log::{Batch, BatchBuilder};
 use crate::time::Instant;
-use crate::tree::{Change, Version};
+use crate::tree::{Change, ReplacedAcl, Version};
 
 /// A batch is full when it needs this many bytes of log space. It is then handed to the log at once, even if earlier
 /// batches are still in flight.
@@ -51,6 +51,7 @@ impl Contents {
 
 struct OpenSubBatch {
     changes: Vec<Change>,
+    replaced_acls: Vec<(usize, ReplacedAcl)>,
     frames: Vec<u8>,
     replies: Vec<Vec<Reply>>,
     has_replies: bool,
@@ -102,13 +103,21 @@ impl SealedBatch {
 impl OpenSubBatch {
     fn new(shards: usize) -> Self {
         let replies = vec![Vec::new(); shards];
-        Self { changes: Vec::new(), frames: Vec::new(), replies, has_replies: false, has_transactions: false }
+        Self {
+            changes: Vec::new(),
+            replaced_acls: Vec::new(),
+            frames: Vec::new(),
+            replies,
+            has_replies: false,
+            has_transactions: false,
+        }
     }
 
     /// An empty sub-batch with space for as much as this one holds. See [`BatchBuilder::successor`].
     fn successor(&self) -> Self {
         Self {
             changes: with_capacity_of(&self.changes),
+            replaced_acls: Vec::new(),
             frames: with_capacity_of(&self.frames),
             replies: self.replies.iter().map(|replies| with_capacity_of(replies)).collect(),
             has_replies: false,
@@ -178,6 +187,10 @@ impl OpenBatch {
     /// Where the pipeline puts a request's record, response and changes.
     pub(super) const fn sink(&mut self) -> Sink<'_> {
         Sink { log: &mut self.record, reply: &mut self.sub_batch.frames, changes: &mut self.sub_batch.changes }
+    }
+
+    pub(super) fn note_replaced_acl(&mut self, replaced: ReplacedAcl) {
+        self.sub_batch.replaced_acls.push((self.sub_batch.changes.len(), replaced));
     }
 
     /// Returns the log record that the pipeline has just written through `sink`.
@@ -273,8 +286,8 @@ impl OpenBatch {
 
     /// Closes the open sub-batch. `version` must include all its writes.
     pub(super) fn end_sub_batch(&mut self, version: Version) {
-        let OpenSubBatch { changes, frames, replies, .. } = self.take_sub_batch();
-        self.contents.closed.push(SubBatch { version, changes, replies, frames });
+        let OpenSubBatch { changes, replaced_acls, frames, replies, .. } = self.take_sub_batch();
+        self.contents.closed.push(SubBatch { version, changes, replaced_acls, replies, frames });
     }
 
     fn take_sub_batch(&mut self) -> OpenSubBatch {

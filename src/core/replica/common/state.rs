@@ -235,8 +235,9 @@ impl Common {
         }
     }
 
-    pub(crate) fn note_evicted(&mut self, connection: ConnectionId) {
-        self.evicting.retain(|(_, own)| *own != connection);
+    /// Returns the connection's session.
+    pub(crate) fn note_evicted(&mut self, connection: ConnectionId) -> Option<SessionId> {
+        self.evicting.extract_if(.., |(_, own)| *own == connection).last().map(|(session, _)| session)
     }
 
     /// Whether a shard has yet to confirm an [eviction](Self::evict).
@@ -308,7 +309,13 @@ impl Common {
 
     /// Runs the pipeline with the open batch as its sink. If that produces a record, call [`Self::add_record`] next.
     pub(crate) fn with_sink<T>(&mut self, run: impl FnOnce(&mut Pipeline, &mut Sink<'_>) -> T) -> T {
-        run(&mut self.pipeline, &mut self.open.sink())
+        // One from a recovery or a synchronization belongs to no batch.
+        self.pipeline.take_replaced_acl();
+        let result = run(&mut self.pipeline, &mut self.open.sink());
+        if let Some(replaced) = self.pipeline.take_replaced_acl() {
+            self.open.note_replaced_acl(replaced);
+        }
+        result
     }
 
     /// Adds the record that the pipeline has just produced to the open batch.

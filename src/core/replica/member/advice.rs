@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::ids::ServerId;
 use crate::storage::engine::KEPT_SUFFIX;
 
 /// The folders as readable text.
@@ -42,6 +43,15 @@ pub(super) fn log_kept_files(folders: &[PathBuf]) {
         "replacing this member's data with the leader's snapshot; no action is needed if it was only behind. The old \
          files are kept as *.replaced until two more snapshots are written or the disk is full. To inspect them, copy \
          them with the command shown here, then start a standalone server with the `copies_to` path as its dataDir"
+    );
+}
+
+pub(super) fn log_unlisted(leader: ServerId) {
+    tracing::warn!(
+        target: "ensemble",
+        leader = leader.0,
+        "no voter lists this server, so it waits and gets no data. To add it, run reconfig, or restart a voter with this \
+         server's line in its zoo.cfg"
     );
 }
 

@@ -1,6 +1,6 @@
 //! The state that a member carries over from one role to the next.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::preference::Preference;
 use crate::ids::{Epoch, ServerId};
@@ -29,19 +29,35 @@ pub(crate) struct Carryover {
     grace_until: Instant,
     /// See `zab::Options::unfinished_diffs`. The set is emptied when this member serves again.
     unfinished_diffs: BTreeSet<ServerId>,
-    /// The members whose last vote had another member list.
-    other_lists: BTreeSet<ServerId>,
+    /// The members whose last vote had another member list. A voter's entry has the servers of that list.
+    other_lists: BTreeMap<ServerId, Vec<ServerId>>,
+    /// See `zab::Options::earlier_hold`.
+    earlier_hold: Instant,
     preference: Preference,
     last_dial: u32,
 }
 
 impl Carryover {
-    /// Records whether the member list of `server` differs. Returns true if it does, and did not before.
-    pub(super) fn note_member_list(&mut self, server: ServerId, differs: bool) -> bool {
-        if !differs {
-            self.other_lists.remove(&server);
-        }
-        differs && self.other_lists.insert(server)
+    /// Records that the member list of `server` differs, and for whom it vouches. Returns true if it agreed before.
+    pub(super) fn note_other_list(&mut self, server: ServerId, listed: Vec<ServerId>) -> bool {
+        self.other_lists.insert(server, listed).is_none()
+    }
+
+    pub(super) fn note_same_list(&mut self, server: ServerId) {
+        self.other_lists.remove(&server);
+    }
+
+    pub(super) fn listed_by_others(&self) -> impl Iterator<Item = ServerId> {
+        self.other_lists.values().flatten().copied()
+    }
+
+    /// Call this at the end of a term. Its leases may last `until` then.
+    pub(super) fn note_hold(&mut self, until: Instant) {
+        self.earlier_hold = self.earlier_hold.max(until);
+    }
+
+    pub(super) const fn earlier_hold(&self) -> Instant {
+        self.earlier_hold
     }
 
     pub(super) const fn designated(&self) -> Option<ServerId> {

@@ -198,7 +198,11 @@ fn compare_member_lists(cx: &mut Context<'_>, from: ServerId, text: &str) {
     let Some(theirs) = own.members.contains_key(&from).then(|| Membership::parse_text(text).ok()).flatten() else {
         return;
     };
-    if cx.carryover.note_member_list(from, !theirs.agrees_with(own)) {
+    if theirs.agrees_with(own) {
+        return cx.carryover.note_same_list(from);
+    }
+    let listed = theirs.members.into_keys().filter(|_| own.is_participant(from)).collect();
+    if cx.carryover.note_other_list(from, listed) {
         tracing::warn!(
             target: "ensemble",
             server = from.0, its_list = %text.replace('\n', " "),
@@ -219,6 +223,9 @@ fn handle_notification(role: &mut Role, cx: &mut Context<'_>, from: ServerId, by
             }
             if let Some(text) = notification.config.as_ref().filter(|_| !cx.is_reconfig_enabled()) {
                 compare_member_lists(cx, from, text);
+                if let Role::Leading(leading) = role {
+                    leading.update_vouched(cx);
+                }
             }
             cx.election.handle(cx.now(), from, &notification);
             let suspicion = Suspicion::decode(bytes);

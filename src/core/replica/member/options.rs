@@ -50,6 +50,8 @@ pub struct EnsembleOptions {
     pub is_new: bool,
     /// Whether this member is empty although there may have been data. If so, it helps to elect only a leader that has data.
     pub awaits_data: bool,
+    /// Whether the client ports keep out those who do not log in.
+    pub clients_must_log_in: bool,
     /// This server's data folders, so that log messages can name them.
     pub data_folders: Vec<PathBuf>,
 }
@@ -74,6 +76,7 @@ impl EnsembleOptions {
             packet_bytes_max: storage::engine::Options::default().record_len_max,
             is_new: false,
             awaits_data: false,
+            clients_must_log_in: false,
             data_folders: Vec::new(),
         }
     }
@@ -133,6 +136,10 @@ impl MemberOptions {
 
     pub(super) const fn stop_awaiting_data(&mut self) {
         self.options.awaits_data = false;
+    }
+
+    pub(super) const fn clients_must_log_in(&self) -> bool {
+        self.options.clients_must_log_in
     }
 
     pub(super) const fn is_new(&self) -> bool {

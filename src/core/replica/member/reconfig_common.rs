@@ -96,7 +96,8 @@ fn newer_in_data(cx: &Context<'_>, source: DataSource) -> Option<Arc<Membership>
         );
         return None;
     }
-    if !recovered.agrees_with(newest) {
+    // A leader that has sent this data also sends its configuration.
+    if source == DataSource::Disk && !recovered.agrees_with(newest) {
         tracing::warn!(
             target: "ensemble",
             znode_members = %members,

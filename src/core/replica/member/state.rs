@@ -30,6 +30,7 @@ use crate::pipeline;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, clients};
 use crate::replica::event::{Action, Event, LearnerRank, LinkId};
 use crate::replica::message::{CloseReason, ConnectionId, EnsembleReport, HistoryReport, ServingState};
+use crate::replica::session_end::NotEnded;
 use crate::replica::transfer::{Transfer, TransferRefused};
 use crate::storage::epochs::{EpochChange, Epochs};
 use crate::time::Instant;
@@ -177,11 +178,19 @@ impl Member {
     }
 
     /// Ends a global session for an operator. Does nothing unless this member serves.
-    pub(crate) fn end_session(&mut self, common: &mut Common, session: SessionId) {
+    pub(crate) fn end_session(&mut self, common: &mut Common, session: SessionId) -> Result<(), NotEnded> {
         match self.split(common) {
             (Role::Leading(leading), mut cx) => leading.end_session(&mut cx, session),
-            (Role::Following(following), cx) if following.is_serving() => following.end_session(cx.common, session),
+            (Role::Following(following), cx) if following.is_serving() => following.end_session(cx.common, session)?,
             _ => {}
+        }
+        Ok(())
+    }
+
+    /// A shard has closed the session's connection for an operator, or has found it closed.
+    pub(crate) fn note_evicted(&mut self, session: SessionId, was_open: bool) {
+        if let Role::Following(following) = &mut self.role {
+            following.note_evicted(session, was_open);
         }
     }
 
@@ -478,6 +487,7 @@ impl Member {
             has_wrong_tree: self.carryover.has_wrong_tree(),
             has_damaged_files: self.disk.epochs().has_damaged_files(),
             awaits_data: self.options.awaits_data() && self.trust(common) == Trust::Empty,
+            is_unlisted: matches!(&self.role, Role::Following(following) if following.is_unlisted()),
             lacks_link: match &self.role {
                 Role::Settling | Role::Looking(_) => false,
                 Role::Leading(leading) => !leading.has_learners(),

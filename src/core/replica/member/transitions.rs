@@ -79,6 +79,9 @@ fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     options.assumes_keeper_writes = cx.common.offered_keeper_writes();
     options.record_bytes_max = cx.common.pipeline().record_len_max();
     options.unfinished_diffs.clone_from(cx.carryover.unfinished_diffs());
+    options.earlier_hold = cx.carryover.earlier_hold();
+    options.is_public = !cx.options.clients_must_log_in() && !cx.common.pipeline().has_had_closed_acl();
+    options.vouched = cx.carryover.listed_by_others().collect();
     options.reported_epoch = outcome.reported_epoch;
     options.supporters.clone_from(&outcome.supporters);
     options.follows_unlisted = cx.backoff.has_tried_others();

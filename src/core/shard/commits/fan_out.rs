@@ -6,16 +6,21 @@
 //! After the limit is reached, the remaining changes of the batch fire in groups, called [bursts](Burst). The shard
 //! encodes the events of a burst once, in a shared [`Block`], and visits each watcher only once per
 //! burst. A deferred job later copies each watcher's events from that block.
+//!
+//! A change that has [guards](Guards) always fires in a burst, so that the other changes need not look for them.
+
+use std::collections::BTreeMap;
 
 use crate::pipeline::{self, AclCache};
-use crate::tree::Change;
-use crate::watch::{Burst, Events, Watcher, positions};
+use crate::replica::batch::SubBatch;
+use crate::tree::{Change, Tables};
+use crate::watch::{Burst, Events, Watcher, WatcherType, positions};
 use crate::wire::op::OpCode;
 use crate::wire::watch_event::{EventType, put_event_frame};
 
 use crate::metrics::{Counter, Measure};
 
-use crate::shard::connection::Block;
+use crate::shard::connection::{Block, GuardFinder, Guards};
 use crate::shard::{BYTES_PER_REQUEST, LENGTH_FIELD_LEN, Shard};
 
 /// The size of an event's frame without its path.
@@ -40,6 +45,17 @@ pub(super) struct FanOut<'c> {
     /// The changes that will fire together in the next burst. This is `None` while changes still fire one by one. The
     /// shard switches to bursts when the turn reaches its work limit.
     pending: Option<Box<Pending<'c>>>,
+    sub_batch: Option<&'c SubBatch>,
+    /// Made when a change of the sub-batch first needs it.
+    guard_finder: Option<Box<GuardFinder<'c>>>,
+}
+
+impl<'c> FanOut<'c> {
+    /// The next changes are those of this sub-batch.
+    pub(super) fn begin(&mut self, sub_batch: &'c SubBatch) {
+        self.sub_batch = Some(sub_batch);
+        self.guard_finder = None;
+    }
 }
 
 /// Tree changes whose watches have not fired yet.
@@ -48,6 +64,8 @@ struct Pending<'c> {
     burst: Burst,
     /// For each event in `burst`, the change that caused it.
     changes: Vec<&'c Change>,
+    /// And its guards.
+    guards: Vec<Guards>,
     path_bytes: usize,
     /// How many bytes of events have been copied early from `burst` to individual watchers. A client must receive its
     /// events before its next response. So a watcher that is about to get a response cannot wait for the burst to fire,
@@ -58,13 +76,16 @@ struct Pending<'c> {
 impl Shard {
     /// Sends the event of `change` to its watchers, either now or later as part of a burst.
     pub(super) fn fire_change<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change) {
+        let is_below_watch = change.tables != Tables::Child && self.watches.has_recursive_above(&change.path);
+        let guards = if is_below_watch { self.find_guards(fan_out, change) } else { Guards::default() };
         if fan_out.pending.is_some()
+            || !guards.is_empty()
             || self.turn.watch_steps > self.options.watch_visits_max
             || self.watches.has_more_above(&change.path, self.options.watch_visits_max)
         {
-            return self.add_pending(fan_out, change);
+            return self.add_pending(fan_out, change, guards);
         }
-        let FanOut { acl_cache, triggered, pending } = fan_out;
+        let FanOut { acl_cache, triggered, pending, .. } = fan_out;
         triggered.clear();
         self.turn.watch_steps += pipeline::fire(&mut self.watches, change, |watcher| triggered.push(watcher));
         self.count_watchers(change, triggered.len() as u64);
@@ -72,18 +93,27 @@ impl Shard {
         if triggered.len() > 1 && self.turn.bytes + bytes > self.options.copied_bytes_max() {
             *pending = Some(Box::default());
             let watchers: Vec<_> = triggered.iter().map(|watcher| (*watcher, 1)).collect();
-            return self.share(&[change], &watchers);
+            return self.share(&[change], &[], &watchers, &BTreeMap::new());
         }
         for watcher in triggered {
-            self.send_event(change, *watcher, acl_cache);
+            self.send_event(change, None, *watcher, acl_cache);
         }
     }
 
     #[inline(never)]
-    fn add_pending<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change) {
+    fn find_guards<'c>(&self, fan_out: &mut FanOut<'c>, change: &'c Change) -> Guards {
+        let SubBatch { changes, replaced_acls, version, .. } =
+            fan_out.sub_batch.expect("a change belongs to a sub-batch");
+        let new_finder = || Box::new(GuardFinder::new(changes, replaced_acls, version, self.memory.clone()));
+        fan_out.guard_finder.get_or_insert_with(new_finder).guards_of(change)
+    }
+
+    #[inline(never)]
+    fn add_pending<'c>(&mut self, fan_out: &mut FanOut<'c>, change: &'c Change, guards: Guards) {
         let pending = fan_out.pending.get_or_insert_default();
         if pending.burst.add(&self.watches, &change.path, pipeline::tables_of(change)) {
             pending.changes.push(change);
+            pending.guards.push(guards);
             pending.path_bytes += change.path.len();
             if pending.burst.is_full() || pending.path_bytes >= BURST_BYTES_MAX {
                 self.fire_pending(fan_out);
@@ -102,14 +132,22 @@ impl Shard {
             return self.fire_pending(fan_out);
         }
         for at in positions(pending.burst.take(&self.watches, watcher)) {
-            pending.copied_bytes += EVENT_BYTES + pending.changes[at].path.len();
-            self.send_event(pending.changes[at], watcher, &mut fan_out.acl_cache);
+            let change = pending.changes[at];
+            let is_hidden = |guards: &&Guards| {
+                !guards.is_empty() && !self.watches.contains(&change.path, WatcherType::Any, watcher)
+            };
+            let guards = Some(&pending.guards[at]).filter(is_hidden);
+            pending.copied_bytes += EVENT_BYTES + change.path.len();
+            self.send_event(change, guards, watcher, &mut fan_out.acl_cache);
         }
     }
 
     /// Sends the watch events of the pending burst to all of their watchers.
     pub(super) fn fire_pending(&mut self, fan_out: &mut FanOut<'_>) {
         let Some(pending) = &mut fan_out.pending else { return };
+        let is_guarded = pending.guards.iter().map(|guards| Events::from(!guards.is_empty()));
+        let guarded = is_guarded.rfold(0, |later, bit| later << 1 | bit);
+        let named = pending.burst.one_shot_watchers(&self.watches, guarded);
         let mut fired = pending.burst.fire(&mut self.watches);
         self.turn.watch_steps += fired.steps;
         for (at, change) in pending.changes.iter().enumerate() {
@@ -120,21 +158,30 @@ impl Shard {
         // event in common with any other watcher therefore gets copies.
         let shared = fired.shared();
         for (watcher, events) in fired.watchers.extract_if(.., |(_, events)| *events & shared == 0) {
-            positions(events).for_each(|at| self.send_event(pending.changes[at], watcher, &mut fan_out.acl_cache));
+            let hidden = guarded & !named.get(&watcher).unwrap_or(&0);
+            for at in positions(events) {
+                let guards = (hidden >> at & 1 == 1).then(|| &pending.guards[at]);
+                self.send_event(pending.changes[at], guards, watcher, &mut fan_out.acl_cache);
+            }
         }
-        self.share(&pending.changes, &fired.watchers);
+        self.share(&pending.changes, &pending.guards, &fired.watchers, &named);
         pending.changes.clear();
+        pending.guards.clear();
         (pending.path_bytes, pending.copied_bytes) = (0, 0);
     }
 
-    /// Copies an event to a watcher that is allowed to see it.
-    fn send_event(&mut self, change: &Change, watcher: Watcher, acl_cache: &mut AclCache) {
+    /// Copies an event to a watcher that is allowed to see it. Without `guards`, it may know the name.
+    fn send_event(&mut self, change: &Change, guards: Option<&Guards>, watcher: Watcher, acl_cache: &mut AclCache) {
         // Skip a connection that has already been given its last response, because no event may follow that response.
         let connection = self.connections.get_mut(watcher.0).filter(|connection| !connection.is_closing());
         let Some(connection) = connection else {
             return;
         };
-        if !acl_cache.check(watcher, change, &connection.identities, &self.options.auth) {
+        let mut may_read = |acl| acl_cache.check(watcher, acl, &connection.identities, &self.options.auth);
+        let may_see = change.acl.as_ref().is_none_or(&mut may_read)
+            && guards
+                .is_none_or(|guards| guards.acls_from(self.watches.watched_len(&change.path, watcher)).all(may_read));
+        if !may_see {
             return;
         }
         let before = connection.output.tail.len();
@@ -150,17 +197,25 @@ impl Shard {
 
     /// Queues the events of `changes` for their watchers. The events are encoded only once, into a block that all
     /// watchers share. Each entry of `watchers` has a bit set that says which of these events the watcher gets.
+    /// `named` has the guarded events that have triggered a one-shot watch.
     #[inline(never)]
-    fn share(&mut self, changes: &[&Change], watchers: &[(Watcher, Events)]) {
+    fn share(
+        &mut self,
+        changes: &[&Change],
+        guards: &[Guards],
+        watchers: &[(Watcher, Events)],
+        named: &BTreeMap<Watcher, Events>,
+    ) {
         if watchers.is_empty() {
             return;
         }
-        let block = Block::new(changes, self.memory.clone());
+        let block = Block::new(changes, guards, self.memory.clone());
         self.turn.bytes += block.bytes();
         for (watcher, events) in watchers {
             let connection = self.connections.get_mut(watcher.0).filter(|connection| !connection.is_closing());
             if let Some(connection) = connection {
-                self.turn.bytes += connection.output.push_events(&block, *events);
+                let named = named.get(watcher).copied().unwrap_or(0);
+                self.turn.bytes += connection.output.push_events(&block, *events, named);
                 connection.mark_dirty(&mut self.dirty);
                 let times = events.count_ones() as usize;
                 if times > 0

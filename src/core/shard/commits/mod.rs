@@ -73,6 +73,7 @@ impl Shard {
         now: Instant,
     ) {
         self.version = sub_batch.version.clone();
+        fan_out.begin(sub_batch);
         let mut fired = 0;
         for reply in &sub_batch.replies[usize::from(self.number)] {
             self.fire(&sub_batch.changes[fired..reply.changes_before], fan_out);

@@ -137,7 +137,8 @@ impl Shard {
 
     /// Closes a connection, and discards its output. Its session continues.
     pub fn abort(&mut self, id: ConnectionId, reason: CloseReason) {
-        if self.connections.find(id).is_some_and(|connection| !matches!(connection.phase, Phase::Closed)) {
+        let was_open = self.connections.find(id).is_some_and(|connection| !matches!(connection.phase, Phase::Closed));
+        if was_open {
             self.check_slow_write(id.slot, self.clock.now());
             let connection = &mut self.connections[id.slot];
             connection.log_close(reason, self.clock.now(), self.version.zxid());
@@ -150,7 +151,7 @@ impl Shard {
             self.closed.push(id.slot);
         }
         if reason == CloseReason::Evicted {
-            self.outgoing.items.push(ShardItem::Evicted(id));
+            self.outgoing.items.push(ShardItem::Evicted { connection: id, was_open });
         }
     }
 

@@ -98,7 +98,10 @@ impl MemoryUsage {
 
     pub(crate) fn admits_request(&self) -> bool {
         let receiving = self.receiving.get();
-        self.is_little(receiving) || self.total() + receiving * self.shared.shards() <= self.budget() / 4
+        let has_room =
+            self.is_little(receiving) || self.total() + receiving * self.shared.shards() <= self.budget() / 4;
+        // The replica makes several copies of a huge write, so the next one waits for its response.
+        has_room && self.queued.get() * self.shared.shards() <= self.budget() / 8
     }
 
     #[inline]

@@ -1,6 +1,7 @@
 //! The state of a client connection: its phase, what it waits for, its unanswered requests and its buffers.
 
 mod close_log;
+mod guard;
 mod identities;
 mod input;
 mod life_cycle;
@@ -18,10 +19,11 @@ use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+pub(crate) use guard::{GuardFinder, Guards};
 pub(crate) use identities::{Identities, TooMany};
 use input::InputBuffer;
 use memory::{MemoryUsage, SMALL_BYTES};
-pub(crate) use output::{Block, Output, Place};
+pub(crate) use output::{Audience, Block, Output, Place};
 use progress::Progress;
 pub(crate) use queue::Queued;
 use queue::RequestQueue;

@@ -19,14 +19,15 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::pipeline::{acl_allows_event, auth};
-use crate::tree::{AclEntry, Change};
-use crate::watch::{Events, positions};
+use crate::tree::{AclEntry, Change, SharedStr};
+use crate::watch::{Events, WatchTable, Watcher, positions};
 use crate::wire::acl::Id;
 use crate::wire::translator::Translator;
 use crate::wire::watch_event::put_event_frame;
 use bytes::Bytes;
 
 use crate::shard::LENGTH_FIELD_LEN;
+use crate::shard::connection::guard::Guards;
 use crate::shard::connection::memory::{MemoryUsage, SharedValue};
 
 /// The capacity that an empty output buffer may keep. `trim` frees a larger one.
@@ -56,7 +57,9 @@ pub(crate) struct Block {
     /// may see the event.
     events: Vec<(Range<usize>, Option<usize>)>,
     acls: Vec<Arc<AclEntry>>,
-    /// The total size of `frames` and `events`, in bytes.
+    /// The path and the guards of each event. Empty if no event has a guard.
+    guarded: Vec<(SharedStr, Guards)>,
+    /// The total size of `frames`, `events` and `guarded`, in bytes.
     own_bytes: usize,
     /// `own_bytes` plus the size of the ACLs in `acls`, except ACLs that another block already counted.
     bytes: usize,
@@ -64,7 +67,8 @@ pub(crate) struct Block {
 }
 
 impl Block {
-    pub(crate) fn new(changes: &[&Change], memory: Rc<MemoryUsage>) -> Rc<Self> {
+    /// `guards` has an entry for each change, or none if no change has a guard.
+    pub(crate) fn new(changes: &[&Change], guards: &[Guards], memory: Rc<MemoryUsage>) -> Rc<Self> {
         let (mut frames, mut events) = (Vec::new(), Vec::with_capacity(changes.len()));
         let mut acls: Vec<Arc<AclEntry>> = Vec::new();
         for change in changes {
@@ -79,11 +83,14 @@ impl Block {
             events.push((start..frames.len(), acl));
         }
         frames.shrink_to_fit();
-        let own_bytes = frames.len() + size_of_val(events.as_slice());
+        let paths = changes.iter().map(|change| change.path.clone());
+        let has_guard = guards.iter().any(|guards| !guards.is_empty());
+        let guarded: Vec<_> = if has_guard { paths.zip(guards.iter().cloned()).collect() } else { Vec::new() };
+        let own_bytes = frames.len() + size_of_val(events.as_slice()) + size_of_val(guarded.as_slice());
         memory.account(0, own_bytes);
         // Count the ACLs too, because the block may keep them in memory after the tree has dropped them.
         let bytes = own_bytes + acls.iter().map(|acl| memory.retain_acl(acl)).sum::<usize>();
-        Rc::new(Self { frames, events, acls, own_bytes, bytes, memory })
+        Rc::new(Self { frames, events, acls, guarded, own_bytes, bytes, memory })
     }
 
     /// The bytes of memory that this block holds, including the ACLs that it refers to.
@@ -103,8 +110,14 @@ impl Drop for Block {
 enum Piece {
     /// Responses and events that only this connection gets.
     Own(Vec<u8>),
-    /// A shared block, and the set of its events that this connection has not handled yet.
-    Shared(Rc<Block>, Events),
+    /// Events of a shared block.
+    Shared {
+        block: Rc<Block>,
+        /// Those that this connection has not handled yet.
+        events: Events,
+        /// Those that have triggered a one-shot watch. The client knows their names.
+        named: Events,
+    },
     /// The unsent rest of a listing. Its memory counts towards the limit for listings.
     Listing(Bytes),
     /// A znode's data, and how many of its bytes were copied.
@@ -125,35 +138,47 @@ pub(crate) struct Copied {
     pub(crate) bytes: u64,
 }
 
+/// What decides which events a connection may see.
+#[derive(Clone, Copy)]
+pub(crate) struct Audience<'a> {
+    pub(crate) identities: &'a [Id<'a>],
+    pub(crate) auth: &'a auth::Options,
+    pub(crate) watches: &'a WatchTable,
+    pub(crate) watcher: Watcher,
+}
+
 /// One slice of copying watch events into a connection's output. It counts its bytes and ACL lookups, so that it can
 /// stop at a limit.
 struct Slice<'a> {
-    identities: &'a [Id<'a>],
-    auth: &'a auth::Options,
+    audience: Audience<'a>,
     bytes: usize,
     lookups: usize,
+    /// The address of the ACL that was checked last, and the result. A slice creates no ACL, so no address is reused.
+    last_check: Option<(*const AclEntry, bool)>,
     copied: Copied,
 }
 
 impl Slice<'_> {
     /// Appends `events` to `ready`, except those that the client is not allowed to see. Stops when this slice reaches
     /// its work limit, and returns the remaining events.
-    fn copy(&mut self, block: &Block, mut events: Events, ready: &mut Vec<u8>) -> Events {
+    fn copy(&mut self, block: &Block, mut events: Events, named: Events, ready: &mut Vec<u8>) -> Events {
         // `checked` and `allowed` are bit sets with one bit per entry of `block.acls`. The type `Events` is wide enough
         // for that, because a block has at most one ACL per event.
         let (mut checked, mut allowed): (Events, Events) = (0, 0);
         for at in positions(events) {
             let (range, acl) = &block.events[at];
             let unchecked = acl.filter(|acl| checked >> acl & 1 == 0);
-            if self.bytes >= SLICE_BYTES || unchecked.is_some() && self.lookups >= SLICE_LOOKUPS {
+            let guarded = block.guarded.get(at).filter(|(_, guards)| !guards.is_empty() && named >> at & 1 == 0);
+            let needs_lookups = unchecked.is_some() || guarded.is_some();
+            if self.bytes >= SLICE_BYTES || (needs_lookups && self.lookups >= SLICE_LOOKUPS) {
                 break;
             }
             if let Some(acl) = unchecked {
-                self.lookups += self.identities.len();
                 checked |= 1 << acl;
-                allowed |= Events::from(acl_allows_event(&block.acls[acl], self.identities, self.auth)) << acl;
+                allowed |= Events::from(self.may_read(&block.acls[acl])) << acl;
             }
-            if acl.is_none_or(|acl| allowed >> acl & 1 == 1) {
+            let is_readable = acl.is_none_or(|acl| allowed >> acl & 1 == 1);
+            if is_readable && guarded.is_none_or(|(path, guards)| self.may_find(path, guards)) {
                 ready.extend_from_slice(&block.frames[range.clone()]);
                 self.copied.events += 1;
                 self.copied.bytes += (range.len() - LENGTH_FIELD_LEN) as u64;
@@ -162,6 +187,23 @@ impl Slice<'_> {
             events &= events - 1;
         }
         events
+    }
+
+    fn may_find(&mut self, path: &str, guards: &Guards) -> bool {
+        let watched_len = self.audience.watches.watched_len(path, self.audience.watcher);
+        guards.acls_from(watched_len).all(|acl| self.may_read(acl))
+    }
+
+    fn may_read(&mut self, acl: &Arc<AclEntry>) -> bool {
+        // The events of a subtree usually have the same guard.
+        if let Some((_, is_allowed)) = self.last_check.filter(|(checked, _)| *checked == Arc::as_ptr(acl)) {
+            return is_allowed;
+        }
+        let Audience { identities, auth, .. } = self.audience;
+        let is_allowed = acl_allows_event(acl, identities, auth);
+        self.lookups += identities.len();
+        self.last_check = Some((Arc::as_ptr(acl), is_allowed));
+        is_allowed
     }
 }
 
@@ -216,9 +258,9 @@ impl Output {
     }
 
     /// Appends the selected `events` of `block`, without copying them. Returns how many bytes of memory this adds.
-    pub(crate) fn push_events(&mut self, block: &Rc<Block>, events: Events) -> usize {
+    pub(crate) fn push_events(&mut self, block: &Rc<Block>, events: Events, named: Events) -> usize {
         self.pinned += block.bytes;
-        self.push(Piece::Shared(block.clone(), events));
+        self.push(Piece::Shared { block: block.clone(), events, named });
         size_of::<Piece>()
     }
 
@@ -276,21 +318,16 @@ impl Output {
 
     /// If `pieces` are next, copies one slice of them.
     #[inline]
-    pub(crate) fn prepare(&mut self, identities: &[Id<'_>], auth: &auth::Options) -> Option<Copied> {
-        (self.head.is_empty() && !self.pieces.is_empty()).then(|| self.copy_slice(identities, auth))
+    pub(crate) fn prepare(&mut self, audience: Audience<'_>) -> Option<Copied> {
+        (self.head.is_empty() && !self.pieces.is_empty()).then(|| self.copy_slice(audience))
     }
 
     /// Like [`Self::prepare`], but all frames pass through `head`, and are translated when they enter it.
-    pub(crate) fn prepare_translated(
-        &mut self,
-        identities: &[Id<'_>],
-        auth: &auth::Options,
-        translator: &mut Translator,
-    ) -> Option<Copied> {
+    pub(crate) fn prepare_translated(&mut self, audience: Audience<'_>, translator: &mut Translator) -> Option<Copied> {
         if !self.head.is_empty() || self.is_empty() {
             return None;
         }
-        let copied = self.prepare(identities, auth);
+        let copied = self.prepare(audience);
         self.own -= self.head.len();
         if self.head.is_empty() && self.pieces.is_empty() {
             self.head = mem::take(&mut self.tail);
@@ -302,8 +339,8 @@ impl Output {
         copied
     }
 
-    fn copy_slice(&mut self, identities: &[Id<'_>], auth: &auth::Options) -> Copied {
-        let mut slice = Slice { identities, auth, bytes: 0, lookups: 0, copied: Copied::default() };
+    fn copy_slice(&mut self, audience: Audience<'_>) -> Copied {
+        let mut slice = Slice { audience, bytes: 0, lookups: 0, last_check: None, copied: Copied::default() };
         while slice.bytes < SLICE_BYTES
             && let Some(piece) = self.pieces.front_mut()
         {
@@ -323,8 +360,8 @@ impl Output {
                     slice.bytes += bytes.len();
                     self.head.append(bytes);
                 }
-                Piece::Shared(block, events) => {
-                    *events = slice.copy(block, *events, &mut self.head);
+                Piece::Shared { block, events, named } => {
+                    *events = slice.copy(block, *events, *named, &mut self.head);
                     if *events != 0 {
                         break;
                     }
@@ -432,8 +469,10 @@ mod tests {
     /// Returns all output, and the number of events in each slice.
     fn drain(mut output: Output, identities: &[Id<'_>]) -> (Vec<u8>, Vec<u64>) {
         let (mut sent, mut slices) = (Vec::new(), Vec::new());
+        let audience =
+            Audience { identities, auth: &auth::Options::default(), watches: &WatchTable::new(0), watcher: Watcher(0) };
         while !output.is_empty() {
-            slices.extend(output.prepare(identities, &auth::Options::default()).map(|copied| copied.events));
+            slices.extend(output.prepare(audience).map(|copied| copied.events));
             assert!(output.next().len() < 2 * SLICE_BYTES);
             let len = output.next().len().min(1000);
             sent.extend_from_slice(&output.next()[..len]);
@@ -450,11 +489,11 @@ mod tests {
         let changes: Vec<_> = (0..20 * BURST).map(|number| change(number, AclList::OPEN)).collect();
         let mut bytes = 0;
         for burst in changes.chunks(BURST) {
-            let block = Block::new(&Vec::from_iter(burst), memory.clone());
+            let block = Block::new(&Vec::from_iter(burst), &[], memory.clone());
             bytes += block.bytes();
             for (every, (output, expected)) in (1..).zip(&mut outputs) {
                 let events = (0..BURST).step_by(every).fold(0, |events: Events, at| events | 1 << at);
-                output.push_events(&block, events);
+                output.push_events(&block, events, 0);
                 expected.extend(burst.iter().step_by(every).flat_map(frame));
                 if every == 3 {
                     output.tail.extend(b"response");
@@ -477,7 +516,8 @@ mod tests {
         let entries: Vec<_> = (0..1000).map(|number| Acl { perms: Perms::READ, id: user(number) }).collect();
         let change = change(0, AclList::from_entries(entries.iter()));
         let len = change.acl.as_ref().unwrap().list.as_bytes().len();
-        let (first, second) = (Block::new(&[&change], memory.clone()), Block::new(&[&change], memory.clone()));
+        let (first, second) =
+            (Block::new(&[&change], &[], memory.clone()), Block::new(&[&change], &[], memory.clone()));
         assert!((len..2 * len).contains(&memory.buffered.get()) && first.bytes() > len && second.bytes() < len);
         drop(first);
         assert!(memory.buffered.get() > len, "the second block still holds the ACL");
@@ -492,7 +532,7 @@ mod tests {
         let changes: Vec<_> = (0..BURST).map(|number| change(number, only(number))).collect();
         let drained = |changes: &[&Change], identities: &[Id<'_>]| {
             let mut output = Output::default();
-            output.push_events(&Block::new(changes, memory.clone()), Events::MAX);
+            output.push_events(&Block::new(changes, &[], memory.clone()), Events::MAX, 0);
             drain(output, identities)
         };
         // Choose the number of identities so that exactly four ACL checks fit in one slice. A slice allows

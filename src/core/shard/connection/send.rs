@@ -2,12 +2,13 @@
 
 use std::mem;
 
-use super::{Phase, Sending, Wait};
+use super::{Audience, Phase, Sending, Wait};
 use crate::ids::SessionId;
 use crate::metrics::Counter;
 use crate::replica::message::{CloseReason, ConnectionId};
 use crate::shard::schedule::Job;
 use crate::shard::{Sent, Shard};
+use crate::watch::Watcher;
 
 impl Shard {
     /// Reports that a full socket may have space again.
@@ -76,11 +77,15 @@ impl Shard {
             connection.sending = Sending::Withheld;
             return false;
         }
+        let audience = Audience {
+            identities: &connection.identities,
+            auth: &self.options.auth,
+            watches: &self.watches,
+            watcher: Watcher(slot),
+        };
         let copied = match &mut connection.translator {
-            None => connection.output.prepare(&connection.identities, &self.options.auth),
-            Some(translator) => {
-                connection.output.prepare_translated(&connection.identities, &self.options.auth, translator)
-            }
+            None => connection.output.prepare(audience),
+            Some(translator) => connection.output.prepare_translated(audience, translator),
         };
         if let Some(copied) = copied {
             connection.stats.sent += copied.events;

@@ -89,8 +89,13 @@ fn a_client_is_not_its_own_rival_on_another_shard() {
             };
             rig.tree.apply(&header, &Txn::CreateSession { timeout_ms: 1000 }, &mut Vec::new());
             let replies = vec![Vec::new(), vec![reply.clone()]];
-            let sub_batch =
-                SubBatch { version: rig.tree.create_version(), changes: Vec::new(), replies, frames: vec![0; 20] };
+            let sub_batch = SubBatch {
+                version: rig.tree.create_version(),
+                changes: Vec::new(),
+                replaced_acls: Vec::new(),
+                replies,
+                frames: vec![0; 20],
+            };
             let published = Published { sub_batches: vec![sub_batch], decided: rig.time.now() };
             rig.turn(|shard| shard.handle(ToShard::Published(Arc::new(published))));
         }

@@ -63,7 +63,7 @@ impl Rig {
         let header = TxnHeader { session: SessionId(1), cxid: 0, zxid, time: WallTime(0), op };
         assert_eq!(self.tree.apply(&header, txn, &mut changes).err, ErrorCode::OK);
         let (version, replies) = (self.tree.create_version(), vec![Vec::new(); self.shard.shared.shards()]);
-        let sub_batches = vec![SubBatch { version, changes, replies, frames: Vec::new() }];
+        let sub_batches = vec![SubBatch { version, changes, replaced_acls: Vec::new(), replies, frames: Vec::new() }];
         self.turn(|shard| shard.handle(ToShard::Published(Arc::new(Published { sub_batches, decided: Instant(0) }))));
     }
 

@@ -18,8 +18,13 @@ impl Rig {
             ended_session: SessionId::NONE,
         };
         let changes = paths.iter().map(change).collect();
-        let sub_batch =
-            SubBatch { version: self.tree.create_version(), changes, replies: Vec::new(), frames: Vec::new() };
+        let sub_batch = SubBatch {
+            version: self.tree.create_version(),
+            changes,
+            replaced_acls: Vec::new(),
+            replies: Vec::new(),
+            frames: Vec::new(),
+        };
         self.shard.shared.must_wake(0, &Published { sub_batches: vec![sub_batch], decided: Instant(0) })
     }
 }

@@ -72,7 +72,9 @@ impl Leader {
         if packet.zxid < Zxid::ZERO || accepted >= EPOCH_MAX {
             return Err(format!("server {} reports the invalid epoch {:#x}", server.0, accepted.0));
         }
-        if self.defer_join(now, id, packet, info.capabilities.key_use()) {
+        if self.keep_unlisted_waiting(id, server, packet)
+            || self.defer_join(now, id, packet, info.capabilities.key_use())
+        {
             return Ok(());
         }
         // A server that reconnects has abandoned its older link, so close that link.
@@ -108,6 +110,9 @@ impl Leader {
             link.candidacy = Candidacy::Unwilling;
         }
         self.features.reported.insert(server, info.capabilities);
+        if let Some(timing) = info.timing {
+            self.note_timing(now, id, timing);
+        }
         self.update_keeper_writes();
         self.limit_non_members();
         if is_collecting {
@@ -398,6 +403,7 @@ impl Leader {
 
     pub(super) fn up_to_date(&mut self, now: Instant, id: LinkId) {
         self.send_keeper_writes(id);
+        self.send_terms(id);
         self.send(id, QuorumPacket::new(PacketType::UPTODATE, Zxid(-1)));
         let deadline = now + self.options.settings.sync_timeout();
         if let Some(link) = self.links.get_mut(&id) {

@@ -13,8 +13,24 @@ use std::collections::VecDeque;
 
 use super::link::{Handshake, Link};
 use super::{Leader, LinkId};
-use crate::ids::SessionId;
+use crate::ids::{SessionId, Zxid};
 use crate::time::Instant;
+use crate::wire::capabilities::Capabilities;
+use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::timing::Timing;
+
+/// What a leader knows of a learner that may have client connections.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Grant {
+    /// The learner's connection.
+    pub link: LinkId,
+    /// Its last lease began no later than this.
+    pub granted: Instant,
+    /// Up to when it has reported the activity of its clients.
+    pub reported: Instant,
+    /// An Apache learner closes all its connections when it loses its leader, and knows no EVICT.
+    pub is_apache: bool,
+}
 
 /// The send times of the pings. The leader uses them to determine when a quorum last confirmed its leadership.
 #[derive(Debug, Default)]
@@ -53,10 +69,38 @@ impl Leader {
         self.options.settings.failover().is_some() && self.membership().participants().all(|voter| is_ours(voter.id))
     }
 
-    /// The learners that have had a lease. Each comes with the latest start of its lease, and the time up to which it has
-    /// reported its clients' activity.
-    pub fn grants(&self) -> impl Iterator<Item = (LinkId, Instant, Instant)> {
-        self.links.iter().filter_map(|(id, link)| Some((*id, link.granted?, link.reported)))
+    /// The learners that may have client connections.
+    pub fn grants(&self) -> impl Iterator<Item = Grant> {
+        self.links.iter().filter_map(|(id, link)| self.grant_of(*id, link))
+    }
+
+    pub(super) fn grant_of(&self, id: LinkId, link: &Link) -> Option<Grant> {
+        let is_apache = self.is_apache(link.server);
+        // An Apache learner asks for no lease. It serves until it has heard nothing for `syncLimit`.
+        let granted = if is_apache { (link.stage == Handshake::Serving).then_some(self.now) } else { link.granted };
+        Some(Grant { link: id, granted: granted?, reported: link.reported - link.report_lag, is_apache })
+    }
+
+    /// Until then, a member that has not joined may serve on a lease of an earlier leader with longer times. Some member
+    /// of this leader's quorum has confirmed that leader last, and has reported its times.
+    pub const fn earlier_hold(&self) -> Instant {
+        self.options.earlier_hold
+    }
+
+    pub(super) fn note_timing(&mut self, now: Instant, id: LinkId, timing: Timing) {
+        let link = self.links.get_mut(&id).expect("packet() checked that the link exists");
+        link.report_lag = timing.tick.saturating_sub(self.options.settings.ticks(1)) / 4;
+        if self.options.configurations.is_participant(link.server) {
+            self.options.earlier_hold = self.options.earlier_hold.max(now + timing.earlier_hold);
+        }
+    }
+
+    /// Call this before the learner gets its first ping, so that it knows what its answers confirm.
+    pub(super) fn send_terms(&mut self, link: LinkId) {
+        if self.learner_has(link, Capabilities::TERMS) {
+            let terms = self.options.settings.terms().to_bytes();
+            self.send(link, QuorumPacket::with_data(PacketType::TERMS, Zxid::ZERO, terms));
+        }
     }
 
     /// The time of the next regular ping. Sessions expire at whole ticks of the clock, and need a report from after that

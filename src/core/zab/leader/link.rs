@@ -87,6 +87,10 @@ pub(super) struct Link {
     /// The learner's first packet, while the leader defers it because the learner does not support the session password
     /// key ([`Leader::defer_join`](super::Leader::defer_join)).
     pub(super) deferred_greeting: Option<QuorumPacket>,
+    /// The learner's id and its first packet, while it waits because no voter lists it.
+    pub(super) unlisted: Option<(ServerId, QuorumPacket)>,
+    /// By how much more than this leader's own the learner's reports of activity lag, because its tick is longer.
+    pub(super) report_lag: Duration,
     /// The accepted epoch from the learner's first packet.
     pub(super) accepted: Epoch,
     /// The learner's last zxid, from ACKEPOCH.
@@ -152,6 +156,8 @@ impl Link {
             knows_of_full_disks: false,
             key: KeyUse::Unable,
             deferred_greeting: None,
+            unlisted: None,
+            report_lag: Duration::ZERO,
             accepted: Epoch(0),
             peer_last: Zxid::ZERO,
             sent: Zxid::ZERO,

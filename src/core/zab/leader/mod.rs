@@ -40,6 +40,7 @@ use self::ending::Ending;
 pub use self::ending::{Outstanding, Parting};
 pub use self::keys::KeyPlan;
 use self::keys::Keys;
+pub use self::lease::Grant;
 use self::link::{Handshake, Link};
 use self::throttle::Throttle;
 pub use self::transfer::Goal;
@@ -202,14 +203,7 @@ pub enum LeaderAction {
     /// [`Leader::sync_request`].
     SyncDone,
     /// A learner that has had a lease is gone. It may not know that, and still have client connections.
-    Lapsed {
-        /// The learner's closed connection.
-        link: LinkId,
-        /// Its last lease began no later than this.
-        granted: Instant,
-        /// Up to when it has reported the activity of its clients.
-        reported: Instant,
-    },
+    Lapsed(Grant),
     /// A follower asks to become the leader.
     Claimed {
         /// The follower.
@@ -381,11 +375,7 @@ impl Leader {
 
     fn forget_link(&mut self, id: LinkId) {
         if let Some(link) = self.links.remove(&id) {
-            self.actions.extend(link.granted.map(|granted| LeaderAction::Lapsed {
-                link: id,
-                granted,
-                reported: link.reported,
-            }));
+            self.actions.extend(self.grant_of(id, &link).map(LeaderAction::Lapsed));
             // The learner may follow another leader by now, so its ACK of NEWLEADER must no longer count.
             self.discovery.new_leader_acks.remove(&link.server);
             if !self.options.configurations.is_member(link.server) {
@@ -614,6 +604,7 @@ impl Leader {
     fn half_tick_passed(&mut self) {
         // A reconfiguration may have changed the voters.
         self.update_keeper_writes();
+        self.review_unlisted();
         self.note_steady_followers();
         self.half = !self.half;
         if !self.half {

@@ -123,7 +123,15 @@ impl Leader {
         // TRUNC would keep the learner's earlier records of that history.
         let force_snapshot = self.options.settings.force_snapshot_sync || peer > self.last_proposed;
         let lineage = if self.is_apache(self.links[&id].server) { Lineage::default() } else { self.lineage() };
+        // Only the records of this term are known to have been public.
+        let is_listed = self.is_listed(self.links[&id].server);
+        let may_be_secret = |(zxid, _): (Zxid, Bytes)| !is_listed && zxid < self.start_of_epoch();
         let planned = match plan_by_lineage(&lineage, history, peer, force_snapshot) {
+            SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from }
+                if history.after(from).next().is_some_and(may_be_secret) =>
+            {
+                SyncPlan::Snap
+            }
             SyncPlan::Diff { from, .. } | SyncPlan::Trunc { to: from } if history.after(from).any(is_too_long) => {
                 SyncPlan::Snap
             }

@@ -108,6 +108,14 @@ fn feed(leader: &mut Leader, link: LinkId, packet: QuorumPacket) -> Vec<LeaderAc
     actions(leader)
 }
 
+/// Closes the link of an Apache learner that serves. It may go on serving, so its sessions are held.
+fn lose_apache(leader: &mut Leader, link: LinkId) {
+    leader.link_closed(link);
+    assert!(
+        matches!(leader.poll(), Some(LeaderAction::Lapsed(Grant { link: lost, is_apache: true, .. })) if lost == link)
+    );
+}
+
 fn sent(link: LinkId, packet: QuorumPacket) -> LeaderAction {
     LeaderAction::Send { link, packet }
 }
@@ -994,7 +1002,7 @@ fn a_sync_of_a_learner_that_left_is_forgotten() {
     let mut leader = established();
     join(&mut leader, B, follower_info(3, 4), zxid(4, 7), &history());
     ask_sync(&mut leader, B);
-    leader.link_closed(B);
+    lose_apache(&mut leader, B);
     assert_eq!(feed(&mut leader, A, packet(PacketType::PING, START)), []);
     assert!(leader.syncs.is_empty());
 }
@@ -1093,16 +1101,35 @@ fn one_apache_voter_turns_the_failover_off() {
 }
 
 #[test]
+fn an_unlisted_server_is_dropped_when_data_becomes_private_and_waits_until_somebody_vouches() {
+    let mut leader = established();
+    let greeting = promised(PacketType::OBSERVERINFO, 9, 4);
+    join(&mut leader, B, greeting.clone(), zxid(4, 7), &history());
+    leader.end_public();
+    let caused = actions(&mut leader);
+    assert!(is_closed(&caused, B, "no voter lists") && !is_closed(&caused, A, ""));
+
+    leader.link_opened(NOW, C);
+    assert_eq!(feed(&mut leader, C, greeting), [sent(C, packet(PacketType::UNLISTED, Zxid::ZERO))]);
+    leader.set_vouched(NOW, [ServerId(8)].into());
+    assert_eq!(actions(&mut leader), []);
+    leader.set_vouched(NOW, [ServerId(9)].into());
+    assert_eq!(kinds(&actions(&mut leader), C), [PacketType::LEADERINFO]);
+}
+
+#[test]
 fn sessions_are_held_for_a_learner_that_may_serve_on_the_previous_leaders_lease() {
     let mut leader = established();
+    lose_apache(&mut leader, A);
+    join(&mut leader, A, promised(PacketType::FOLLOWERINFO, 2, 4), zxid(4, 7), &history());
     assert_eq!(leader.grants().count(), 0);
     let data = crate::wire::quorum::revalidate_to_bytes(SessionId::NONE, 0);
     let request = QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data);
     leader.packet(NOW + Duration::from_secs(1), A, request, &history());
     assert_eq!(kinds(&actions(&mut leader), A), [PacketType::PING], "the request is not answered yet");
-    assert!(matches!(leader.grants().next(), Some((A, NOW, _))));
+    assert!(matches!(leader.grants().next(), Some(Grant { link: A, granted: NOW, .. })));
     leader.link_closed(A);
-    assert!(matches!(actions(&mut leader)[..], [LeaderAction::Lapsed { link: A, granted: NOW, .. }, ..]));
+    assert!(matches!(actions(&mut leader)[..], [LeaderAction::Lapsed(Grant { link: A, granted: NOW, .. }), ..]));
 }
 
 #[test]

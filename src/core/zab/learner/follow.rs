@@ -90,6 +90,7 @@ impl Learner {
                 self.offers_keeper_writes = zxid != Zxid::ZERO;
                 Ok(())
             }
+            PacketType::TERMS => self.accept_terms(data.as_deref().unwrap_or_default()),
             PacketType::DISKROOM => {
                 self.is_quorum_full = zxid == Zxid::ZERO;
                 Ok(())

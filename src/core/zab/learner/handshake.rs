@@ -8,6 +8,7 @@ use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
 use crate::wire::jute::Reader;
 use crate::wire::quorum::{LeaderInfo, LearnerInfo, PROTOCOL_VERSION, PacketType, QuorumPacket, StateSummary};
+use crate::wire::timing::Timing;
 use crate::wire::trust::Trust;
 use crate::zab::{EPOCH_MAX, Options};
 
@@ -16,6 +17,11 @@ use crate::zab::{EPOCH_MAX, Options};
 const FORCE_SNAPSHOT: Zxid = Zxid(-1);
 
 impl Learner {
+    /// Whether the leader lets this server wait, because no voter lists it.
+    pub const fn is_unlisted(&self) -> bool {
+        self.is_unlisted
+    }
+
     /// Call this when the connection to the leader is established (and authenticated).
     pub fn connected(&mut self, now: Instant) {
         if self.phase != LearnerPhase::Dialling {
@@ -31,6 +37,10 @@ impl Learner {
             capabilities: self.options.capabilities(),
             trust: self.options.trust,
             summary: Some(self.position()),
+            timing: Some(Timing {
+                tick: self.options.settings.ticks(1),
+                earlier_hold: self.options.earlier_hold.since(now),
+            }),
         };
         self.send(QuorumPacket::with_data(kind, Zxid::new(self.accepted, 0), info.to_bytes()));
     }
@@ -40,6 +50,13 @@ impl Learner {
     /// If the learner has accepted exactly this epoch before, it may have promised the epoch to a different leader. In
     /// that case it still sends ACKEPOCH, but asks this leader not to count it towards the quorum.
     pub(super) fn leader_info(&mut self, packet: &QuorumPacket) -> Result<(), AbandonReason> {
+        if packet.kind == PacketType::UNLISTED {
+            if !std::mem::replace(&mut self.is_unlisted, true) {
+                self.act(LearnerAction::Unlisted);
+            }
+            return Ok(());
+        }
+        self.is_unlisted = false;
         if packet.kind != PacketType::LEADERINFO {
             let why = match packet.kind {
                 PacketType::NEWLEADER => {

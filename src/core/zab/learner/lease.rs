@@ -20,10 +20,11 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use super::{Learner, LearnerPhase};
+use super::{AbandonReason, Learner, LearnerPhase};
 use crate::ids::{SessionId, Zxid};
 use crate::time::Instant;
 use crate::wire::quorum::{PacketType, QuorumPacket, revalidate_to_bytes};
+use crate::wire::timing::Terms;
 use crate::zab::LEASE_REQUESTS_MAX;
 
 #[derive(Debug, Default)]
@@ -37,6 +38,8 @@ pub(super) struct Lease {
     /// The last round trips, newest first.
     round_trips: [Duration; 5],
     can_fail_over: bool,
+    /// The leader's times, if it has sent them.
+    terms: Option<Terms>,
 }
 
 impl Lease {
@@ -57,8 +60,25 @@ impl Learner {
         // An Apache leader that hears nothing expires all sessions, and says so to each client that tries it. It steps
         // down up to a tick after `syncLimit`, so the clients must not leave sooner.
         let settings = &self.options.settings;
-        let length = settings.lease() + settings.ticks(self.has_apache_leader().into());
+        let length = self.lease_length() + settings.ticks(self.has_apache_leader().into());
         self.lease.start.map_or(Instant(0), |start| start + length)
+    }
+
+    /// The leader keeps this server's sessions only as long as its own settings say.
+    fn lease_length(&self) -> Duration {
+        let own = self.options.settings.lease();
+        self.lease.terms.map_or(own, |terms| own.min(terms.lease))
+    }
+
+    pub(super) fn accept_terms(&mut self, data: &[u8]) -> Result<(), AbandonReason> {
+        let terms = Terms::decode(data).filter(|terms| !terms.lease.is_zero());
+        self.lease.terms = Some(terms.ok_or_else(|| AbandonReason::protocol("TERMS is invalid".to_owned()))?);
+        Ok(())
+    }
+
+    /// How long the leases of this term can outlast this learner's last answer to a ping. Zero if the leader has not said.
+    pub fn leaders_hold(&self) -> Duration {
+        self.lease.terms.map_or(Duration::ZERO, |terms| terms.hold)
     }
 
     /// Sends a lease request to the leader if one is due. Call this when the learner starts to serve, or its clients wait
@@ -66,7 +86,7 @@ impl Learner {
     pub fn renew_lease(&mut self, now: Instant) {
         if self.next_lease_request().is_some_and(|due| due <= now) {
             self.lease.lease_requests.push_back(now);
-            self.lease.next_request = now + self.options.settings.half_tick();
+            self.lease.next_request = now + self.options.settings.half_tick().min(self.lease_length() / 4);
             let data = revalidate_to_bytes(SessionId::NONE, 0);
             self.send(QuorumPacket::with_data(PacketType::REVALIDATE, Zxid(-1), data));
         }

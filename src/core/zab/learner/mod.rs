@@ -130,6 +130,8 @@ pub enum LearnerAction {
     },
     /// The leader's term is over. Close the link, and accept this server as leader without an election.
     Successor(ServerId, super::Motive),
+    /// No voter lists this server, so the leader lets it wait. It comes at most once.
+    Unlisted,
     /// An operator ends this session. Close its connection, and then call [`Learner::confirm_eviction`].
     Evict(SessionId),
     /// The leader's answer to a request to revalidate a session.
@@ -220,6 +222,8 @@ pub struct Learner {
     /// The truncation or installation that waits until the lineage is saved.
     after_save: Option<LearnerAction>,
     leaders_capabilities: Capabilities,
+    /// Whether the leader's last packet was UNLISTED.
+    is_unlisted: bool,
     /// The content of the leader's last KEEPERWRITES.
     offers_keeper_writes: bool,
     /// The content of the last DISKROOM to the leader, and of the last one from it.
@@ -298,6 +302,7 @@ impl Learner {
             relation: None,
             after_save: None,
             leaders_capabilities: Capabilities::NONE,
+            is_unlisted: false,
             offers_keeper_writes: false,
             disk_room: DiskRoom::UNLIMITED,
             is_quorum_full: false,

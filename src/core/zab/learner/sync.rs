@@ -159,7 +159,7 @@ impl Learner {
                 self.history_may_be_durable();
                 Ok(())
             }
-            PacketType::KEEPERWRITES | PacketType::DISKROOM => self.follow_packet(packet),
+            PacketType::KEEPERWRITES | PacketType::DISKROOM | PacketType::TERMS => self.follow_packet(packet),
             PacketType::UPTODATE if !is_before_new_leader => {
                 self.up_to_date();
                 Ok(())

@@ -220,8 +220,8 @@ fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
             kind,
             zxid(4, 0),
             Bytes::from_static(
-                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\0\xa7\
-                  \0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09",
+                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\x01\xa7\
+                  \0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09\0\0\x07\xd0\0\0\0\0",
             ),
         );
         assert_eq!(actions(&mut learner), [LearnerAction::Send(info)]);

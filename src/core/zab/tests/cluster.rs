@@ -851,7 +851,7 @@ impl Cluster {
                 }
             }
             LeaderAction::Request { .. } => self.propose(id),
-            LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } | LeaderAction::Lapsed { .. } => {}
+            LeaderAction::Revalidate { .. } | LeaderAction::Touch { .. } | LeaderAction::Lapsed(_) => {}
             LeaderAction::SyncDone => self.check_sync(id),
             LeaderAction::TransferFailed => panic!("unexpected transfer"),
             LeaderAction::Activate { designated, .. } => assert_eq!(designated, id, "unexpected reconfiguration"),
@@ -928,6 +928,7 @@ impl Cluster {
             LearnerAction::TouchesWanted => learner.touches(&[(SessionId(7), 1000)]),
             LearnerAction::Canvassed { .. } | LearnerAction::Successor(..) => panic!("this cluster has no transfers"),
             LearnerAction::Evict(_) => panic!("this cluster has no operator"),
+            LearnerAction::Unlisted => panic!("this cluster has only members"),
             LearnerAction::Abandon { want_snapshot, .. } => {
                 node.want_snapshot = want_snapshot;
                 self.end_term(id);

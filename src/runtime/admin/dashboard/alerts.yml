@@ -455,6 +455,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The new certificate files of {{ $labels.instance }} do not work."
+          summary: "The new certificates or passwords of {{ $labels.instance }} cannot be used."
           description: >-
-            The server keeps the old ones, but only until it restarts. Search its log for "cannot reload certificates".
+            The server keeps the old ones, but only until it restarts. Search its log for "cannot reload".

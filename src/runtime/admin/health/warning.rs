@@ -51,7 +51,7 @@ pub enum Warning {
     ConnectionsFull,
     /// Peers would reject the server's certificate or its SASL login on a new connection.
     CredentialsRejected,
-    /// The server keeps its old certificates, because the new files are worse.
+    /// The server keeps its old certificates or passwords, because the new files are worse.
     ReloadRefused,
     /// A certificate of the server, or its CA, expires soon.
     CertificateExpiring,
@@ -189,8 +189,8 @@ impl Warning {
             ),
             Self::ReloadRefused => (
                 "reload_refused",
-                "the new certificate files do not work, so the old ones stay in use",
-                "Fix the files before this server restarts. Its log says why, under \"cannot reload certificates\".",
+                "the new certificate files or the new JAAS file cannot be used, so the old ones stay in use",
+                "Fix the files before this server restarts. Its log says why, under \"cannot reload\".",
             ),
             Self::CertificateExpiring => (
                 "certificate_expiring",

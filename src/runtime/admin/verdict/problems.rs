@@ -66,6 +66,10 @@ impl Ensemble<'_> {
             }
         }
         let problems = found.into_iter().map(|((warning, reason), names)| {
+            if matches!(warning, Warning::SequenceHigh | Warning::ListLong | Warning::ValueLarge) {
+                // It is about the tree, and not about a server.
+                return Problem::new(reason, warning.remedy());
+            }
             let each = if names.len() == 1 { "" } else { "each of " };
             Problem::new(format!("{each}{} reports that {reason}", listed(names, And)), warning.remedy())
         });

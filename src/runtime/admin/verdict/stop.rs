@@ -51,7 +51,7 @@ impl CanStop {
         if has(Warning::DataDamaged) {
             Self::No("its files are damaged or missing, so it may not start again".to_owned())
         } else if has(Warning::ReloadRefused) {
-            Self::No("its certificate files do not work, so it may not come back".to_owned())
+            Self::No("its certificate files or its JAAS file were refused, so it may not come back".to_owned())
         } else if is_quorum(false) {
             Self::Yes(format!("a quorum remains: {}", ids(others().filter(is_fit))))
         } else if is_quorum(true) {

@@ -399,7 +399,9 @@ fn every_warning_degrades_the_ensemble() {
     for warning in Warning::ALL {
         let verdict = of_members(&[leader(warning), serving(Following), serving(Following)]);
         assert_eq!(verdict.level, Level::Degraded);
-        assert_eq!(verdict.reasons, [format!("server 1 reports that {}", warning.reason())]);
+        let is_of_tree = matches!(warning, Warning::SequenceHigh | Warning::ListLong | Warning::ValueLarge);
+        let source = if is_of_tree { "" } else { "server 1 reports that " };
+        assert_eq!(verdict.reasons, [format!("{source}{}", warning.reason())]);
         assert_eq!(verdict.advice, [warning.remedy()]);
     }
     let full = |role| reported(Health { warnings: vec![Warning::ConnectionsFull], ..with(role, State::Serving) });

@@ -81,7 +81,13 @@ impl Rig {
     /// Publishes responses, each with its connection, zxid and result.
     fn answer(&mut self, responses: &[(ConnectionId, i64, ErrorCode)]) {
         let version = Tree::new(tree::Options::default()).create_version();
-        let mut sub_batch = SubBatch { version, changes: Vec::new(), replies: vec![Vec::new(); 2], frames: Vec::new() };
+        let mut sub_batch = SubBatch {
+            version,
+            changes: Vec::new(),
+            replaced_acls: Vec::new(),
+            replies: vec![Vec::new(); 2],
+            frames: Vec::new(),
+        };
         for &(connection, zxid, err) in responses {
             let start = sub_batch.frames.len();
             put_header_reply(&mut sub_batch.frames, Xid(1), Zxid(zxid), err);

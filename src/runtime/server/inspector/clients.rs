@@ -66,6 +66,16 @@ impl Inspector {
         answer.await.map_err(|_| Unavailable::Stopping)
     }
 
+    /// Whether the session exists, if this server can know.
+    ///
+    /// # Errors
+    /// If the server stops.
+    pub async fn has_session(&self, session: SessionId) -> Result<Option<bool>, Unavailable> {
+        let (reply, answer) = oneshot::channel();
+        self.replica.send(ToReplicaInbox::HasSession(session, reply)).await.map_err(|_| Unavailable::Stopping)?;
+        answer.await.map_err(|_| Unavailable::Stopping)
+    }
+
     async fn on_shards<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut Shard) -> T + Clone + Send + 'static,

@@ -47,6 +47,7 @@ impl Sasl {
         match &self.options.proof {
             None => Ok(()),
             Some(Proof::Password(account)) => {
+                let account = account.get();
                 let who = format!("the user {:?}", account.user);
                 let challenge = ask(channel, &[], IN_PROGRESS, &who).await?;
                 let (response, proof) =
@@ -81,7 +82,7 @@ impl Sasl {
         }
         let guesses = if is_at_member { &self.member_guesses } else { &self.other_guesses };
         let result = match &self.options.check {
-            Check::Password(users) => check_password(channel, users, guesses, deadline).await,
+            Check::Password(users) => check_password(channel, &users.get(), guesses, deadline).await,
             Check::Ticket { login, own } => self.check_ticket(channel, login, own).await,
         };
         if result.as_ref().is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {

@@ -13,7 +13,6 @@ use std::time::Duration;
 
 use self::idle_shards::IdleShards;
 use self::output::{ClientPorts, Output};
-use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::metrics::Counter;
 use zoo_core::outlook::Outlook;
 use zoo_core::replica::message::{ServingState, ShardBatch, ToShard};
@@ -274,6 +273,7 @@ impl EventLoop {
             ToReplicaInbox::Query(query) => self.output.queries.start(query),
             ToReplicaInbox::QueryPart(query, part) => self.output.add_query_part(&mut self.replica, now, query, *part),
             ToReplicaInbox::EndSession(end, reply) => self.session_ends.push((end, reply)),
+            ToReplicaInbox::HasSession(session, reply) => _ = reply.send(self.replica.has_session(session)),
             ToReplicaInbox::Log(LogMessage::Report(report)) => {
                 self.output.stopwatch.on_report(&report, now.instant);
                 if let Report::Durable { through, took } = report {
@@ -334,7 +334,7 @@ impl EventLoop {
     fn measure_memory(&mut self, now: Now) {
         let mut usage = self.memory.usage();
         // The allocator keeps free pages for a while. They must not bring the server to its ceiling.
-        if usage.left() < MemoryPlan::of(usage.limit).release_margin {
+        if usage.left() < self.replica.release_margin(usage.limit) {
             allocator::release();
             usage = self.memory.usage();
         }

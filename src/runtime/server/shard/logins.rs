@@ -84,7 +84,7 @@ impl Host {
             (None, Some(login)) => Exchange::Kerberos(Acceptor::default(), login.clone()),
             (None, None) => Exchange::Digest(DigestMd5::default()),
         };
-        Some(match self.evaluate(exchange, token, &options.users).await {
+        Some(match self.evaluate(exchange, token, &options.users.get()).await {
             Ok(Outcome::Challenge(next, token)) => {
                 *sasl = Some(Box::new(next));
                 Login::Challenge(Some(token))

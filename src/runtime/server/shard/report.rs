@@ -239,7 +239,7 @@ impl Host {
             is_serving: shard.serves(),
             has_current_acls: shard.serves() && self.shared.health().state != State::LeaseOverdue,
             auth: self.options.core.auth.clone(),
-            reader: Vec::new(),
+            reader: Some(Vec::new()),
             since: shard.role_since(),
             listings: self.shared.listings.clone(),
             watched_paths: self.shared.watched_paths.clone(),

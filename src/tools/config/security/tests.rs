@@ -5,6 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use zoo_core::pipeline::auth::digest_md5::Users;
+use zoo_runtime::current::Current;
 
 use super::*;
 use crate::config::{Config, Location, Machine, Source, Variables, load, load_with_environment};
@@ -54,10 +55,10 @@ fn users_of_the_login_configuration() {
     let key = "java.security.auth.login.config";
     let security = config(&[SASL, (key, &path)]).unwrap().http.clients;
     assert!(security.auth.sasl);
-    assert_eq!(security.sasl_users, Some(users(&[("super", "s"), ("jack", "j")])));
+    assert_eq!(security.sasl_users.as_ref().map(Current::get), Some(users(&[("super", "s"), ("jack", "j")])));
     let with_password =
         config(&[(key, &path), ("SASLAuthenticationProvider.superPassword", "x")]).unwrap().http.clients;
-    assert_eq!(with_password.sasl_users, Some(users(&[("super", "x"), ("jack", "j")])));
+    assert_eq!(with_password.sasl_users.as_ref().map(Current::get), Some(users(&[("super", "x"), ("jack", "j")])));
     assert!(!with_password.auth.sasl);
     // The JAAS file can also be given as a URL, or in a JVM flag.
     let url = format!("=file:{path}");
@@ -69,9 +70,9 @@ fn users_of_the_login_configuration() {
     assert!(by_flags.sasl_users.is_some() && by_flags.auth.sasl);
     // A file without the server's section has the same effect as no file.
     let (_folder, empty) = jaas("");
-    assert_eq!(config(&[(key, &empty)]).unwrap().http.clients.sasl_users, None);
+    assert!(config(&[(key, &empty)]).unwrap().http.clients.sasl_users.is_none());
     let other = config(&[(key, &path), ("zookeeper.sasl.serverconfig", "Other")]).unwrap();
-    assert_eq!(other.http.clients.sasl_users, None);
+    assert!(other.http.clients.sasl_users.is_none());
     assert!(other.notices.lines().iter().any(|line| line.contains("has no section Other")));
 }
 
@@ -153,9 +154,11 @@ fn keys_that_cannot_be_used() {
             ("ssl.clientAuth", "none"),
         ])
     };
-    let config = with("server_curves.jks").expect("one of two can be used");
+    let config = with("server_curves.jks").expect("both curves can be used");
+    assert!(!config.notices.lines().iter().any(|line| line.contains("not used")));
+    let config = with("server_dsa_and_ec.jks").expect("one of two can be used");
     let lines = config.notices.lines();
-    assert!(lines.iter().any(|line| line.contains("not used") && line.contains("secp521r1 (P-521)")), "{lines:?}");
+    assert!(lines.iter().any(|line| line.contains("not used") && line.contains("a DSA key")), "{lines:?}");
     assert!(
         with("server_pss.p12").unwrap_err().to_string().contains("an RSASSA-PSS key, which is not supported: use RSA")
     );

@@ -92,16 +92,16 @@ fn editor(context: &Context, peer: &Peer, headers: &HeaderMap) -> reply::Result<
     Ok(tree_access::identities(context, peer, headers)?)
 }
 
-/// The identities that decide which names of znodes the response to `command` shows.
+/// The identities that decide which names of znodes the response to `command` shows. With `None`, it shows none.
 pub(super) async fn reader(
     context: &Context,
     peer: &Peer,
     command: Command,
     headers: &HeaderMap,
-) -> reply::Result<Vec<Id<'static>>> {
+) -> reply::Result<Option<Vec<Id<'static>>>> {
     let has_paths = matches!(command, Command::Dump | Command::Watches | Command::WatchesByPath);
-    if !has_paths && command != Command::Monitor {
-        return Ok(Vec::new());
+    if !has_paths && !matches!(command, Command::Monitor | Command::Connections) {
+        return Ok(None);
     }
     let proved = match identities(context, headers, peer).await {
         Err(Refusal::NoCredentials) => Vec::new(),
@@ -109,11 +109,11 @@ pub(super) async fn reader(
         Err(_) if !(has_paths && context.options.clients.requires_login) => Vec::new(),
         proved => proved?,
     };
-    if has_paths {
-        Ok(tree_access::authorize_paths(context, peer, headers, proved)?)
-    } else {
-        Ok(tree_access::reader(context, peer, headers, proved))
-    }
+    Ok(match command {
+        Command::Monitor => tree_access::reader(context, peer, headers, proved).ok(),
+        Command::Connections => Some(tree_access::reader(context, peer, headers, proved)?),
+        _ => Some(tree_access::authorize_paths(context, peer, headers, proved)?),
+    })
 }
 
 /// Reads `Authorization: SCHEME [CREDENTIALS]`. The schemes are ZooKeeper's, not those of HTTP.

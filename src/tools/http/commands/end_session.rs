@@ -45,7 +45,7 @@ pub(super) async fn run(context: &Context, peer: &Peer, request: Request) -> rep
                 tracing::info!(target: "session", %session, %peer, ephemerals, "an operator has ended a session");
             }
             Err(NotEnded::Unconfirmed) => {}
-            Err(NotEnded::Unknown | NotEnded::NoLeader) => audit.finished(false),
+            Err(NotEnded::Unknown | NotEnded::NoLeader | NotEnded::ApacheLeader) => audit.finished(false),
         }
         Ok::<_, Unavailable>(result)
     });

@@ -21,7 +21,7 @@ const TRACE_MASK_MISSING: &str = "setTraceMask requires long traceMask argument"
 pub(super) async fn run(
     context: &Arc<Context>,
     command: Command,
-    reader: Vec<Id<'static>>,
+    reader: Option<Vec<Id<'static>>>,
     request: Request,
 ) -> reply::Result {
     if command == Command::SetTraceMask {

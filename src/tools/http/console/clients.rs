@@ -26,7 +26,7 @@ use super::reply::{Reply, ok, parse_hex};
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request, parameter};
 use crate::http::failure::Failure;
-use crate::http::tree_access::{authorize_paths, authorize_reader};
+use crate::http::tree_access::{authorize_paths, authorize_reader, reader};
 
 /// How long the shards may take for a list query.
 const LIST_QUERY_TIMEOUT: Duration = Duration::from_secs(20);
@@ -53,6 +53,7 @@ struct Row {
 
 /// `GET sessions?filter=&sort=&offset=`: this server's connections, and all other sessions that own ephemerals.
 pub(super) async fn sessions(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    reader(context, peer, request.headers(), Vec::new())?;
     // The logins are as private as in `top`.
     let has_logins = authorize_reader(context, peer, request.headers(), Vec::new()).is_ok();
     let paging = Paging::of(request);
@@ -131,8 +132,10 @@ fn session_id(request: &Request) -> Result<SessionId, Failure> {
 }
 
 /// `GET owner?id=`: the address of a session's client, and its member. Both are null if no member that answers has the
-/// connection. `silent` then lists the others. With `local`, only this server is asked.
-pub(super) async fn owner(context: &Context, request: &Request) -> Reply {
+/// connection. `silent` then lists the others. With `local`, only this server is asked. `hasEnded` is true if the
+/// session is known not to exist.
+pub(super) async fn owner(context: &Context, peer: &Peer, request: &Request) -> Reply {
+    reader(context, peer, request.headers(), Vec::new())?;
     let id = session_id(request)?;
     let own = query(context, ListQuery::Connections, move |result, _| {
         let mut all = result.connections.iter().map(|(connection, ..)| connection);
@@ -152,7 +155,9 @@ pub(super) async fn owner(context: &Context, request: &Request) -> Reply {
         let (answers, silent) = ask_others(context, format!("/console/api/owner?local=1&id={id}"), parse).await?;
         (answers.into_iter().flatten().next(), silent)
     };
+    let exists = context.inspector()?.has_session(id).await?;
     Ok(ok(&json!({
+        "hasEnded": found.is_none() && exists == Some(false),
         "address": found.map(|(_, address)| address.to_string()),
         "member": found.and_then(|(member, _)| member).map(|id| id.0.to_string()),
         "silent": silent.iter().map(|id| id.0.to_string()).collect::<Vec<_>>(),

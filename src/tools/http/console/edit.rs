@@ -1,5 +1,6 @@
 //! Executes the znode edits that a user makes in the tree browser (`admin.console.write=true`). Each has its own session.
 
+use std::str::FromStr;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -18,7 +19,7 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest};
 use zoo_core::wire::stat::Stat;
 
-use super::removal;
+use super::removal::{self, Counted};
 use super::reply::{Form, Reply, ok, parse_hex, read_form, valid_path};
 use super::session::{self, Session, outcome_unknown};
 use crate::http::context::Context;
@@ -41,8 +42,13 @@ pub(super) async fn edit(context: &Arc<Context>, peer: &Peer, request: Request) 
     }
     let guard = context.console.edits.clone().lock_owned().await;
     let form = read_form(request, options.request_bytes_max.saturating_mul(4) / 3 + FIELDS_BYTES_MAX).await?;
+    let names_login = form.all("acl").any(|entry| entry.split(':').nth(1) == Some("auth"));
+    if names_login && identities.iter().all(|id| id.scheme == "ip") {
+        let message = "The entry auth stands for your login, so log in first.";
+        return Err(Failure::new(StatusCode::UNAUTHORIZED, "LOGIN_REQUIRED", message));
+    }
     let edit = match form.get("op")?.as_str() {
-        "deleteall" => Edit::DeleteBatch { path: valid_path(form.get("path")?)?, counted: zxid(&form, "zxid")? },
+        "deleteall" => Edit::DeleteBatch { path: valid_path(form.get("path")?)?, counted: counted(&form)? },
         _ => Edit::Write(encode(&form, context.options.clients.auth.digest_algorithm)?),
     };
     if matches!(&edit, Edit::Write(write) if RequestHeader::LEN + write.body.len() > options.request_bytes_max) {
@@ -68,7 +74,7 @@ pub(super) async fn edit(context: &Arc<Context>, peer: &Peer, request: Request) 
 
 enum Edit {
     Write(Write),
-    DeleteBatch { path: String, counted: Zxid },
+    DeleteBatch { path: String, counted: Counted },
 }
 
 fn is_create(op: OpCode) -> bool {
@@ -79,6 +85,17 @@ fn zxid(form: &Form, field: &'static str) -> Result<Zxid, Failure> {
     parse_hex(&form.get(field)?).map(Zxid).ok_or_else(|| Failure::invalid(format!("The {field} is not valid.")))
 }
 
+/// A field that may be missing.
+fn number<T: FromStr>(form: &Form, field: &'static str) -> Result<Option<T>, Failure> {
+    let parse = |text: String| text.parse().map_err(|_| Failure::invalid(format!("The {field} is not valid.")));
+    form.all(field).next().map(parse).transpose()
+}
+
+fn counted(form: &Form) -> Result<Counted, Failure> {
+    let is_checked = form.all("isChecked").next().is_some();
+    Ok(Counted { zxid: zxid(form, "zxid")?, acl_changes: number(form, "aclChanges")?, is_checked })
+}
+
 /// A client request.
 struct Write {
     op: OpCode,
@@ -86,6 +103,8 @@ struct Write {
     path: String,
     /// The znode that the user has seen, unless the request creates one.
     seen: Option<SameZnode>,
+    /// The version of the ACL that the user has seen, for a deletion.
+    aversion: Option<i32>,
 }
 
 /// Translates the form into a client request.
@@ -128,7 +147,7 @@ fn encode(form: &Form, algorithm: DigestAlgorithm) -> Result<Write, Failure> {
     if let Some(seen) = seen {
         seen.encode(&mut body);
     }
-    Ok(Write { op, body, path: text, seen })
+    Ok(Write { op, body, path: text, seen, aversion: number(form, "aversion")? })
 }
 
 /// Parses the ACL in a form. The form has one `acl` field for each entry, in the format `PERMISSION_BITS:SCHEME:ID`.
@@ -162,7 +181,8 @@ async fn check_and_write(session: &mut Session, write: &Write) -> Result<Value, 
         session.ask(OpCode::SYNC, &write.path).await?;
         let response = session.ask(OpCode::GET_ACL, &write.path).await?;
         let stat = response.last_chunk::<{ Stat::LEN }>().and_then(|stat| Stat::decode(&mut Reader::new(stat)).ok());
-        if stat.expect("our own response to getACL ends with a stat").czxid != czxid {
+        let stat = stat.expect("our own response to getACL ends with a stat");
+        if stat.czxid != czxid || write.aversion.is_some_and(|aversion| aversion != stat.aversion) {
             return Err(ErrorCode::BAD_VERSION.into());
         }
     }

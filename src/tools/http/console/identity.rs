@@ -8,6 +8,7 @@ use zoo_runtime::os::clock;
 use super::reply::{Reply, ok, read_form};
 use crate::http::access::{self, LoginError, Password};
 use crate::http::console_state::lock;
+use crate::http::console_state::logins::SaslProof;
 use crate::http::context::Context;
 use crate::http::exchange::{Peer, Request};
 use crate::http::failure::Failure;
@@ -37,6 +38,8 @@ pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> R
     connection_identities(context, peer, request.headers())?;
     let form = read_form(request, LOGIN_BYTES_MAX).await?;
     let (scheme, user, password) = (form.get("scheme")?, form.get("user")?, form.get("password")?);
+    let users = context.options.clients.sasl_users.clone().filter(|_| scheme == "sasl");
+    let proof = users.map(|current| SaslProof { user: user.clone(), checked: current.get(), current });
     let proved = match scheme.as_str() {
         "digest" => access::log_in(context, peer, Password::Digest(format!("{user}:{password}").as_bytes())).await,
         "sasl" => access::log_in(context, peer, Password::Sasl { user: &user, password: &password }).await,
@@ -53,7 +56,7 @@ pub(super) async fn login(context: &Context, peer: &Peer, request: Request) -> R
         }
         LoginError::Unavailable(reason) => reason.into(),
     })?;
-    Ok(ok(&json!({ "token": lock(&context.console.logins).open(peer.address.ip(), identities, clock::now()) })))
+    Ok(ok(&json!({ "token": lock(&context.console.logins).open(peer.address.ip(), identities, proof, clock::now()) })))
 }
 
 /// `POST logout`. It requires only the login's token.

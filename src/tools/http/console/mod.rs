@@ -66,7 +66,7 @@ pub(super) async fn respond(context: &Arc<Context>, peer: &Peer, request: Reques
         Some("member") => overview::member(context).await,
         Some("members") => overview::targets(context).await,
         Some("sessions") => clients::sessions(context, peer, &request).await,
-        Some("owner") => clients::owner(context, &request).await,
+        Some("owner") => clients::owner(context, peer, &request).await,
         Some("session") => clients::session(context, peer, &request).await,
         Some("watches") => clients::watches(context, peer, &request).await,
         Some("identity") => identity::identity(context, peer, &request),

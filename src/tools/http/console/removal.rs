@@ -1,6 +1,7 @@
 //! Deletes a subtree. The page counts it, asks the user, and then requests one batch after another.
 //!
-//! Only the counted znodes go. The count comes with its zxid, and a znode that was created later ends the deletion.
+//! Only the counted znodes go, and only as they were. The count comes with its zxid, and a znode that was created or
+//! changed later ends the deletion. The whole subtree is checked before the first batch.
 
 use hyper::StatusCode;
 use serde_json::{Value, json};
@@ -30,17 +31,20 @@ pub(super) async fn count(context: &Context, peer: &Peer, request: &Request) -> 
     scan(context, tree_access::authorize(context, peer, request)?, move |reader, _| {
         let top = deletable(reader, &path)?.ok_or(ErrorCode::NO_NODE)?;
         let (mut znodes, mut ephemerals) = (0_u64, 0_u64);
+        let mut acl_changes = 0;
         for znode in reader.subtree_in_time(top) {
             if znode.num_children() > 0 {
                 require(reader, znode, Perms::READ, "list")?;
                 require(reader, znode, Perms::DELETE, "delete")?;
             }
             znodes += 1;
+            acl_changes += acl_changes_of(znode);
             ephemerals += u64::from(znode.is_ephemeral() && reader.allows(znode, Perms::READ));
             if std::ptr::eq(znode, top) {
-                return Ok(ok(
-                    &json!({ "znodes": znodes, "ephemerals": ephemerals, "zxid": reader.view.zxid().to_string() }),
-                ));
+                let zxid = reader.view.zxid().to_string();
+                let count =
+                    json!({ "znodes": znodes, "ephemerals": ephemerals, "zxid": zxid, "aclChanges": acl_changes });
+                return Ok(ok(&count));
             }
         }
         let message = format!("The subtree has more than {znodes} znodes. Delete it with zoo-server shell deleteall.");
@@ -61,22 +65,61 @@ fn require(reader: &Reader<'_>, parent: &Znode, wanted: Perms, verb: &str) -> Re
     if reader.allows(parent, wanted) { Ok(()) } else { Err(Failure::forbidden("NOAUTH", message())) }
 }
 
-/// Deletes the next batch of the subtree at `path`, which was counted at the zxid `counted`.
+/// What the user has confirmed.
+#[derive(Clone, Copy)]
+pub(super) struct Counted {
+    pub(super) zxid: Zxid,
+    /// The sum of the versions of the ACLs. A new ACL shows in no zxid.
+    pub(super) acl_changes: Option<u64>,
+    /// Whether an earlier batch has checked the whole subtree.
+    pub(super) is_checked: bool,
+}
+
+fn acl_changes_of(znode: &Znode) -> u64 {
+    znode.stat().aversion.unsigned_abs().into()
+}
+
+/// Fails if the znode was created, or has got new data, since the count.
+fn check_unchanged(znode: &Znode, counted: Zxid) -> Result<(), Failure> {
+    match znode.stat() {
+        stat if stat.czxid > counted => Err(has_grown()),
+        stat if stat.mzxid > counted => Err(has_changed()),
+        _ => Ok(()),
+    }
+}
+
+fn check_subtree(reader: &Reader<'_>, path: &str, counted: Counted) -> Result<(), Failure> {
+    let Some(top) = deletable(reader, path)? else { return Ok(()) };
+    let mut acl_changes = 0;
+    for znode in reader.subtree(top) {
+        check_unchanged(znode, counted.zxid)?;
+        acl_changes += acl_changes_of(znode);
+    }
+    if counted.acl_changes.is_none_or(|counted| counted == acl_changes) { Ok(()) } else { Err(has_changed()) }
+}
+
+/// Deletes the next batch of the subtree at `path`.
 pub(super) async fn delete_batch(
     context: &Context,
     session: &mut Session,
     identities: Vec<Id<'static>>,
     path: String,
-    counted: Zxid,
+    counted: Counted,
 ) -> Result<Value, Failure> {
     session.ask(OpCode::SYNC, &path).await?;
-    let (requests, is_done) = read(context, identities, move |reader, _| next_batch(reader, &path, counted)).await?;
+    if !counted.is_checked {
+        let path = path.clone();
+        scan(context, identities.clone(), move |reader, _| check_subtree(reader, &path, counted)).await?;
+    }
+    let (requests, is_done) =
+        read(context, identities, move |reader, _| next_batch(reader, &path, counted.zxid)).await?;
     let mut deleted = 0;
     for answer in session.call_all(OpCode::DELETE, &requests).await? {
         match answer {
             Ok(_) => deleted += 1,
             Err(ErrorCode::NO_NODE) => {}
-            Err(ErrorCode::NOT_EMPTY | ErrorCode::BAD_VERSION) => return Err(has_grown()),
+            Err(ErrorCode::NOT_EMPTY) => return Err(has_grown()),
+            Err(ErrorCode::BAD_VERSION) => return Err(has_changed()),
             Err(error) => return Err(error.into()),
         }
     }
@@ -90,12 +133,11 @@ fn next_batch(reader: &Reader<'_>, path: &str, counted: Zxid) -> Result<(Vec<Vec
         if bytes >= BATCH_BYTES {
             return Ok((requests, false));
         }
-        let (czxid, mut body) = (znode.stat().czxid, Vec::new());
-        if czxid > counted {
-            return Err(has_grown());
-        }
-        PathVersionRequest { path: (&**znode.path()).into(), version: -1 }.encode(&mut body);
-        SameZnode(czxid).encode(&mut body);
+        check_unchanged(znode, counted)?;
+        let stat = znode.stat();
+        let mut body = Vec::new();
+        PathVersionRequest { path: (&**znode.path()).into(), version: stat.version }.encode(&mut body);
+        SameZnode(stat.czxid).encode(&mut body);
         bytes += body.len();
         requests.push(body);
     }
@@ -105,4 +147,9 @@ fn next_batch(reader: &Reader<'_>, path: &str, counted: Zxid) -> Result<(Vec<Vec
 fn has_grown() -> Failure {
     let message = "Another client has created a znode here since the count, so the deletion has stopped.";
     Failure::new(StatusCode::CONFLICT, "NOTEMPTY", message)
+}
+
+fn has_changed() -> Failure {
+    let message = "Another client has changed a znode here since the count, so the deletion has stopped.";
+    Failure::new(StatusCode::CONFLICT, "BADVERSION", message)
 }

@@ -173,10 +173,10 @@ fn the_tree_is_only_as_reachable_as_the_client_port() {
 #[test]
 fn logins_are_limited_and_expire() {
     let (mut logins, user, attacker) = (Logins::default(), ip("10.0.0.1"), ip("10.0.0.2"));
-    let token = logins.open(user, Vec::new(), at(0));
-    let first = logins.open(attacker, Vec::new(), at(1));
+    let token = logins.open(user, Vec::new(), None, at(0));
+    let first = logins.open(attacker, Vec::new(), None, at(1));
     for _ in 0..LOGINS_MAX {
-        logins.open(attacker, Vec::new(), at(2));
+        logins.open(attacker, Vec::new(), None, at(2));
     }
     assert!(logins.find(first.as_bytes(), attacker, at(3)).is_none());
     assert!(logins.find(token.as_bytes(), user, at(3)).is_some(), "a flood displaces only its own logins");

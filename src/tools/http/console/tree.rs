@@ -23,6 +23,8 @@ use crate::http::tree_access::authorize;
 /// A search ends after this many matches.
 const MATCHES_MAX: usize = 10_000;
 
+const SEQUENCE_DIGITS: usize = 10;
+
 fn path_of(request: &Request) -> Result<String, Failure> {
     valid_path(parameter(request, "path").unwrap_or_default().into_owned())
 }
@@ -62,9 +64,9 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
     let around = parameter(request, "around").map(String::from);
     read(context, authorize(context, peer, request)?, move |reader, reservation| {
         let paths = reader.find(&path, Perms::READ)?.child_paths().filter(|path| paging.filter.matches_znode(path));
-        let keys = reservation.collect(paths.map(|path| (sequence_number(path), path)))?;
+        let keys = reservation.collect(paths.map(|path| (position(path), path)))?;
         if let Some(around) = &around {
-            let own = (sequence_number(around), around.as_str());
+            let own = (position(around), around.as_str());
             paging.turn_to(keys.iter().filter(|key| **key < own).count());
         }
         let row = |(_, path): &(_, &str)| {
@@ -75,6 +77,12 @@ pub(super) async fn children(context: &Context, peer: &Peer, request: &Request) 
         Ok(ok(&paging.page(keys, Ord::cmp, row)))
     })
     .await
+}
+
+/// The sequence number of a name. A longer number is usually a time, whose last ten digits give no order.
+fn position(path: &str) -> Option<impl Ord + Copy + use<>> {
+    let digits = path.bytes().rev().take_while(u8::is_ascii_digit).count();
+    sequence_number(path).filter(|_| digits == SEQUENCE_DIGITS)
 }
 
 /// `GET search?path=&filter=&offset=`: the znodes at or below `path` that match the filter. It finds those that the user

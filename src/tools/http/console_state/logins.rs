@@ -1,11 +1,14 @@
-//! Stores the logins of the tree browser. A stored login holds the user's identities, never the password.
+//! Stores the logins of the tree browser. A stored login holds the user's identities, and ends if the JAAS file replaces
+//! its password.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
+use zoo_core::pipeline::auth::digest_md5::Users;
 use zoo_core::time::Instant;
 use zoo_core::wire::acl::Id;
+use zoo_runtime::current::Current;
 use zoo_runtime::os::process;
 
 /// Maximum number of logins. At the limit, a new login replaces the least recently used one from the address that has
@@ -21,8 +24,22 @@ struct Login {
     token: [u8; 32],
     address: IpAddr,
     identities: Vec<Id<'static>>,
+    proof: Option<SaslProof>,
     begun: Instant,
     used: Instant,
+}
+
+/// A user of the JAAS file, and the passwords against which the login was checked.
+pub(in crate::http) struct SaslProof {
+    pub(in crate::http) user: String,
+    pub(in crate::http) checked: Users,
+    pub(in crate::http) current: Current<Users>,
+}
+
+impl SaslProof {
+    fn is_valid(&self) -> bool {
+        self.current.get().agrees_on(&self.user, &self.checked)
+    }
 }
 
 /// The active logins.
@@ -33,7 +50,13 @@ pub(in crate::http) struct Logins {
 
 impl Logins {
     /// Starts a login and returns its token, which is valid only from `address`.
-    pub(in crate::http) fn open(&mut self, address: IpAddr, identities: Vec<Id<'static>>, now: Instant) -> String {
+    pub(in crate::http) fn open(
+        &mut self,
+        address: IpAddr,
+        identities: Vec<Id<'static>>,
+        proof: Option<SaslProof>,
+        now: Instant,
+    ) -> String {
         self.expire(now);
         if self.open.len() >= LOGINS_MAX {
             let rank = |index: &usize| {
@@ -44,7 +67,7 @@ impl Logins {
             self.open.swap_remove(victim);
         }
         let token: String = process::random_bytes::<32>().iter().map(|byte| format!("{byte:02x}")).collect();
-        self.open.push(Login { token: hash(token.as_bytes()), address, identities, begun: now, used: now });
+        self.open.push(Login { token: hash(token.as_bytes()), address, identities, proof, begun: now, used: now });
         token
     }
 
@@ -64,6 +87,7 @@ impl Logins {
 
     fn expire(&mut self, now: Instant) {
         self.open.retain(|login| now.since(login.used) < IDLE_MAX && now.since(login.begun) < AGE_MAX);
+        self.open.retain(|login| login.proof.as_ref().is_none_or(SaslProof::is_valid));
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use self::session_ends::AfterEviction;
+use self::session_ends::{AfterEviction, Connection};
 use super::backlog::Backlog;
 use super::detector::Detector;
 use super::digests::Digests;
@@ -28,7 +28,7 @@ use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::disk::TreeState;
 use crate::replica::member::forwarding::Forwarding;
 use crate::replica::member::kept::Kept;
-use crate::replica::member::{rebuild, reconfig_common, trust};
+use crate::replica::member::{advice, rebuild, reconfig_common, trust};
 use crate::replica::message::{CloseReason, ServingState};
 use crate::replica::transfer::TransferRefused;
 use crate::storage::apache::{Limits, SnapReader};
@@ -82,6 +82,8 @@ pub(crate) struct Following {
     forwarding: Forwarding,
     /// The sessions that an operator ends, until their connections to this server are closed.
     evictions: Vec<(SessionId, AfterEviction)>,
+    /// Under an Apache leader: what became of the last evictions for an operator.
+    evicted: VecDeque<(SessionId, Connection)>,
     reconfiguration: Reconfiguration,
     digests: Digests,
     /// The size of the records applied during the synchronization, since the shards last got a version.
@@ -127,6 +129,7 @@ impl Following {
             offered: None,
             forwarding: Forwarding::default(),
             evictions: Vec::new(),
+            evicted: VecDeque::new(),
             reconfiguration: Reconfiguration::default(),
             digests: Digests::Enforced,
             unreleased_bytes: 0,
@@ -274,6 +277,7 @@ impl Following {
             // leaves them a moment after that, and so does this.
             cx.carryover.give_grace(cx.now() + cx.options.ticks(1));
         }
+        cx.carryover.note_hold(cx.now() + self.zab.leaders_hold());
         let keeps_connections = self.can_keep_connections(cx);
         self.uplink.hang_up(cx.common);
         // The tree may have records that still wait for log space, because a quorum can commit without this server. So
@@ -304,6 +308,10 @@ impl Following {
 impl Following {
     pub(crate) const fn zab(&self) -> &Learner {
         &self.zab
+    }
+
+    pub(crate) const fn is_unlisted(&self) -> bool {
+        self.zab.is_unlisted()
     }
 
     pub(crate) const fn is_serving(&self) -> bool {
@@ -534,6 +542,7 @@ impl Following {
             LearnerAction::Canvassed { preferred } => {
                 self.zab.answer_canvass(could_lead(cx) && preferred.is_none_or(|next| agrees_to_preferred(cx, next)));
             }
+            LearnerAction::Unlisted => advice::log_unlisted(self.zab.leader()),
             LearnerAction::Evict(session) => self.evict(cx.common, session, AfterEviction::Confirmation),
             LearnerAction::Successor(successor, motive) => {
                 cx.note_transfer(successor, motive);

@@ -1,9 +1,10 @@
 //! [`Leading`] connects the ZAB leader to the pipeline, the log and the learners' connections.
 
+mod admission;
 mod ending;
 mod session_ends;
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,7 +35,7 @@ use crate::tree::{AHEAD_MAX, Version};
 use crate::wire::op::OpCode;
 use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
 use crate::wire::trust::Trust;
-use crate::zab::{self, History, Leader, LeaderAction, ProposalQueue, ProposalWriter};
+use crate::zab::{self, Grant, History, Leader, LeaderAction, ProposalQueue, ProposalWriter};
 
 /// The size of a znode in a snapshot, without its path and data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 76;
@@ -67,6 +68,10 @@ pub(crate) struct Leading {
     /// Until then, a member that has not joined may serve on a lease of an earlier leader.
     first_hold_until: Instant,
     former_links: FormerLinks,
+    /// When an operator first asked to end each of these sessions of an Apache learner.
+    probes: BTreeMap<SessionId, Instant>,
+    /// The servers of the configurations that an operator has asked for too early.
+    invited: BTreeSet<ServerId>,
     unanswered: Unanswered,
     /// The sessions that recently moved from this server to a learner. Each entry holds the time of the move and the
     /// session's old connection on this server. The shards close that connection one tick after the move. They close it
@@ -112,6 +117,8 @@ impl Leading {
             evictions: BTreeMap::new(),
             first_hold_until: cx.now(),
             former_links: FormerLinks::default(),
+            probes: BTreeMap::new(),
+            invited: BTreeSet::new(),
             unanswered: Unanswered::default(),
             moved_sessions: BTreeMap::new(),
             unlogged: VecDeque::new(),
@@ -127,7 +134,8 @@ impl Leading {
         cx.common.offer_keeper_writes(self.zab.offers_keeper_writes());
         let kept_writes = cx.begin_serving(epoch, ServingState::Leading);
         // Only now have the sessions that moved away from this member lost their owner.
-        let (since, until) = (now.max(cx.carryover.grace_until()), now + cx.options.zab().hold());
+        let since = now.max(cx.carryover.grace_until());
+        let until = self.zab.earlier_hold().max(now + cx.options.zab().hold());
         cx.common.pipeline_mut().sessions_mut().hold_unowned(since, until);
         self.first_hold_until = until;
         self.committed_version = cx.common.published().clone();
@@ -164,6 +172,9 @@ impl Leading {
             cx.backoff.count_failed_term();
         }
         cx.carryover.note_accepted_epoch(self.zab.higher_accepted_epoch().unwrap_or_default());
+        if self.has_clients() {
+            cx.carryover.note_hold(cx.now() + cx.options.zab().hold());
+        }
         cx.carryover.note_unfinished_diffs(self.zab.unfinished_diffs());
         cx.common.emit(Action::Listen(false));
         // The tree has the uncommitted records, so the log and the history need them too.
@@ -279,8 +290,7 @@ impl Leading {
     }
 
     fn update_holds(&mut self, cx: &Context<'_>) {
-        let present: Vec<_> =
-            self.zab.grants().map(|(link, granted, reported)| hold_of(cx, link, granted, reported)).collect();
+        let present: Vec<_> = self.zab.grants().map(|grant| hold_of(cx, grant)).collect();
         // Expiry lags behind the clock by up to a quarter tick.
         let lapsed = self.former_links.holds(cx.now() - cx.options.ticks(1), &present);
         self.close_queue.set_holds(lapsed.chain(present));
@@ -381,14 +391,7 @@ impl Leading {
         let info = LearnerInfo::decode(greeting.data.as_deref());
         self.links.attend(link, |attendance| attendance.note_server(info.server));
         self.zab.packet(cx.now(), link, greeting, cx.history);
-        if let (Some(server), Some(peer)) = (self.zab.non_member(link), self.links.peer(link)) {
-            tracing::warn!(
-                target: "ensemble",
-                server = server.0, %peer,
-                "a server that is not in this leader's configuration has connected, and follows without a vote. This \
-                 is normal while the ensemble grows or shrinks; otherwise, restrict access to the quorum port"
-            );
-        }
+        self.log_non_member(link);
     }
 
     /// Accepts or closes each new connection that claimed the id `server` while another connection was using it. These
@@ -578,9 +581,7 @@ impl Leading {
                 self.revalidate(cx, link, session, timeout_ms)?;
             }
             LeaderAction::Touch { link, sessions } => self.touch_for_learner(cx, link, sessions),
-            LeaderAction::Lapsed { link, granted, reported } => {
-                self.former_links.add_hold(hold_of(cx, link, granted, reported))
-            }
+            LeaderAction::Lapsed(grant) => self.former_links.add_hold(hold_of(cx, grant)),
             LeaderAction::Claimed { by } => self.handle_claim(cx, by),
             LeaderAction::EndSession(session) => self.end_session(cx, session),
             LeaderAction::Evicted { link, session } => self.note_evicted(link, session),
@@ -827,6 +828,9 @@ impl Leading {
         }
         common.count(Counter::Proposals, common.open().records());
         common.submit_batch(submit_batch);
+        if common.pipeline().has_had_closed_acl() {
+            self.zab.end_public();
+        }
         let mut parts = self.open.take();
         while let Some(proposals) = parts.next() {
             self.proposed.push(proposals.clone());
@@ -853,6 +857,9 @@ impl Leading {
     /// Sends the open batch to the log and the learners if the last request was a reconfiguration. Call this after each
     /// request. A reconfiguration must be the last record of its batch, because later records need a different quorum.
     fn submit_if_reconfigured(&mut self, cx: &mut Context<'_>) {
+        if let Some(wanted) = cx.common.pipeline_mut().take_premature() {
+            self.invite(cx, &wanted);
+        }
         let Some(membership) = cx.common.pipeline_mut().take_reconfigured() else { return };
         if let Some(zxid) = cx.common.open().last() {
             tracing::info!(
@@ -866,8 +873,11 @@ impl Leading {
     }
 
     /// Activates a configuration that this leader or its predecessor proposed.
-    fn activate(&self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) {
+    fn activate(&mut self, cx: &mut Context<'_>, membership: &Arc<Membership>, designated: ServerId) {
         cx.configurations.activate(cx.common, cx.election, membership);
+        // An invitation must not outlast a removal.
+        self.invited.clear();
+        self.update_vouched(cx);
         if self.zab.is_handing_over() {
             tracing::info!(
                 target: "ensemble",
@@ -878,8 +888,9 @@ impl Leading {
     }
 }
 
-fn hold_of(cx: &Context<'_>, link: LinkId, granted: Instant, reported: Instant) -> Hold {
-    Hold { owner: Owner::learner(link.0), reported, until: granted + cx.options.zab().hold() }
+fn hold_of(cx: &Context<'_>, Grant { link, granted, reported, is_apache }: Grant) -> Hold {
+    let until = granted + cx.options.zab().hold();
+    Hold { owner: Owner::learner(link.0), reported, until, may_have_unowned: !is_apache }
 }
 
 /// Whether a session with this owner may have a connection on another member.

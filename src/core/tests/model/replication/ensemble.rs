@@ -220,6 +220,7 @@ impl Ensemble {
                 // The leader would remember a worse state, even if the learner is complete by the time of its ACKEPOCH.
                 trust: Trust::Complete,
                 summary: Some(data.position()),
+                timing: None,
             };
             let packet =
                 QuorumPacket::with_data(PacketType::FOLLOWERINFO, Zxid::new(data.accepted, 0), info.to_bytes());

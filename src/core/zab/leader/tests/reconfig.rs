@@ -181,7 +181,7 @@ fn a_new_leader_that_its_predecessor_removed_hands_over_at_once() {
     let is_established = caused.iter().any(|action| matches!(action, LeaderAction::Established { .. }));
     assert!(!is_established, "a removed leader must not serve clients: {caused:?}");
     assert_eq!(kinds(&caused, A), [PacketType::UPTODATE], "UPTODATE activates the new configuration");
-    leader.link_closed(A);
+    lose_apache(&mut leader, A);
     assert_eq!(actions(&mut leader), []);
     leader.link_closed(B);
     assert!(steps_down(&actions(&mut leader), "another server leads"));
@@ -298,7 +298,7 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
     // The leader commits nothing more, regardless of ACKs.
     leader.packet(NOW, A, ack(zxid(5, 2)), &history());
     assert_eq!(actions(&mut leader), []);
-    leader.link_closed(A);
+    lose_apache(&mut leader, A);
     assert_eq!(actions(&mut leader), []);
     assert!(!leader.is_configuration_saved());
     // Each learner saves the configuration before it disconnects, so a closed link counts as a confirmation.
@@ -326,8 +326,8 @@ fn a_removed_leader_steps_down_when_a_new_link_displaces_its_last_learner() {
         let mut leader = leading();
         reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
         all_acknowledge(&mut leader, &[A, B], 1);
-        leader.link_closed(A);
-        leader.link_closed(B);
+        lose_apache(&mut leader, A);
+        lose_apache(&mut leader, B);
         assert_eq!(actions(&mut leader), []);
         assert!(leader.is_configuration_saved());
         displace(&mut leader);
@@ -346,7 +346,7 @@ fn a_removed_leader_confirms_the_handover_once_a_quorum_has_saved_it() {
     reconfigure(&mut leader, "server.2=b:1:2\nserver.3=c:1:2", 1);
     all_acknowledge(&mut leader, &[A, B], 1);
     assert_eq!(feed(&mut leader, A, report.clone()), [], "only server 2 has saved the configuration");
-    leader.link_closed(B);
+    lose_apache(&mut leader, B);
     // The observer gets the confirmation although it has not asked yet.
     assert_eq!(actions(&mut leader), [sent(A, report.clone()), sent(C, report.clone())]);
     assert!(leader.is_configuration_saved());

@@ -93,12 +93,18 @@ function sessionView() {
     card("Ephemeral znodes", ephemerals.filter, ephemerals.element), card("Watches", watches.filter, remote, watches.element));
 
   function render() {
-    const hosts = owner && !isEnded ? otherHosts(owner) : [];
+    const hasEnded = isEnded || owner?.hasEnded;
+    const hosts = owner && !hasEnded ? otherHosts(owner) : [];
     patch(actions, h("a", { href: link("sessions") }, "All sessions"),
-      user?.mayWrite && !isEnded && button("End session", () => endSessionDialog(id, ended), "caution"));
-    patch(client, isEnded ? "The session has ended." : (owner || failure) && `Client: ${failure?.message ?? whereIs(owner)}`);
+      user?.mayWrite && !hasEnded && button("End session", () => endSessionDialog(id, ended), "caution"), accountButton(user, identityChanged));
+    patch(client, hasEnded ? "The session has ended." : (owner || failure) && `Client: ${failure?.message ?? whereIs(owner)}`);
     patch(remote, hosts.length > 0 && ["Only the server of its client knows its watches. See ", consoleList(hosts, link("session", { id })), "."]);
     watches.element.hidden = hosts.length > 0;
+  }
+
+  function identityChanged() {
+    [ephemerals, watches].forEach((list) => list.reset());
+    reload();
   }
 
   function ended() {

@@ -8,6 +8,17 @@ const select = (name, options) => h("select", { name }, options.map(([value, tex
 /** The dialogs with unsaved text that the Escape key has closed. Each maps its `draft` to a function that shows it again. */
 const drafts = new Map();
 
+/** An error that the user can override, but only with a button of its own. So a repeated key press or click cannot. */
+const objection = (message, label, accept) => Object.assign(new Error(message), { override: { label, accept } });
+
+/** Closes the dialogs as the Escape key does. */
+function closeDialogs() {
+  for (const dialog of document.querySelectorAll("dialog[open]")) {
+    dialog.dispatchEvent(new Event("cancel"));
+    dialog.close();
+  }
+}
+
 /**
  * Shows a modal form. It closes when `submit(fields, dialog)` succeeds, and otherwise shows the error. Without an `action`,
  * it only informs. `prepare()` runs when it opens. With a `draft`, only Cancel discards what the user has typed.
@@ -30,7 +41,14 @@ function openDialog({ title, action, isDangerous, content, prepare, submit, draf
     const isDenied = [401, 403].includes(error.status) && error.code !== "LOGIN_FAILED";
     const hasExpired = isDenied && hadLogin && !sessionStorage.getItem(TOKEN);
     const logIn = () => attempt(async () => loginDialog((await identity()).schemes, loggedIn));
-    patch(problem, h("p", null, hasExpired ? "Your login has expired." : error.message), isDenied && button("Log in", logIn));
+    function override(event) {
+      // The button may have appeared under the pointer, in the middle of a double click.
+      if (event.detail > 1) return;
+      error.override.accept();
+      form.requestSubmit();
+    }
+    patch(problem, h("p", null, hasExpired ? "Your login has expired." : error.message), isDenied && button("Log in", logIn),
+      error.override && button(error.override.label, override, "caution"));
   }
 
   function loggedIn() {
@@ -40,7 +58,17 @@ function openDialog({ title, action, isDangerous, content, prepare, submit, draf
 
   function onsubmit(event) {
     event.preventDefault();
-    attempt(() => submit(Object.fromEntries(new FormData(event.target)), dialog).then(() => dialog.close()));
+    attempt(async () => {
+      try {
+        await submit(Object.fromEntries(new FormData(form)), dialog);
+      } catch (error) {
+        // The user may have closed the dialog meanwhile, and must still learn of the failure.
+        if (!dialog.open) show();
+        throw error;
+      }
+      drafts.delete(draft);
+      dialog.close();
+    });
   }
 
   function show() {
@@ -55,9 +83,9 @@ function openDialog({ title, action, isDangerous, content, prepare, submit, draf
     drafts.set(draft, show);
   }
 
-  const dialog = h("dialog", { "aria-label": title, oncancel, onclose: () => dialog.open || dialog.remove() },
-    h("form", { onsubmit, oninput: () => (isEdited = true) }, h("h2", null, title), content, reminder, problem,
-      h("footer", null, button(action ? "Cancel" : "Close", () => dialog.close()), confirm)));
+  const form = h("form", { onsubmit, oninput: () => (isEdited = true) }, h("h2", null, title), content, reminder, problem,
+    h("footer", null, button(action ? "Cancel" : "Close", () => dialog.close()), confirm));
+  const dialog = h("dialog", { "aria-label": title, oncancel, onclose: () => dialog.open || dialog.remove() }, form);
   show();
   if (prepare) attempt(prepare);
 }
@@ -81,6 +109,19 @@ function loginDialog(schemes, done) {
       done();
     },
   });
+}
+
+/** The button to log out, or else the one to log in, if that is possible. Each calls `done()` afterwards. */
+function accountButton(user, done) {
+  async function logOut() {
+    // Ignore a failed request, because the login expires by itself.
+    await post("logout").catch(() => {});
+    sessionStorage.removeItem(TOKEN);
+    drafts.clear();
+    done();
+  }
+  if (sessionStorage.getItem(TOKEN)) return button("Log out", logOut);
+  return user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, done));
 }
 
 /** An editor for data. Returns its `element`, and a function for the content in Base64. */
@@ -118,7 +159,7 @@ async function edit(op, path, fields, acl = "") {
   } catch (error) {
     // An error without a code is a proxy's, which does not know the outcome either.
     if (error.code && error.code !== "OFFLINE") throw error;
-    throw new Error("No answer has arrived. The change may have succeeded, so reload before you try again.");
+    throw Object.assign(new Error("No answer has arrived. The change may have succeeded, so reload before you try again."), { code: "CONNECTIONLOSS" });
   }
 }
 
@@ -130,19 +171,26 @@ const subject = (znode, note) => h("p.muted", null, h("span.code", null, znode.p
 
 /**
  * Changes a znode only if it is still as the user has seen it. After a conflict, `element` shows `describe(znode)` of the
- * newer one, and the next `save(op, fields, acl)` applies to that.
+ * newer one, and the user can let `save(op, fields, acl)` apply to that.
  */
 function unlessChanged(seen, describe) {
   const element = h("div.field");
+  let isAnswerLost = false;
   async function save(op, fields, acl) {
     const { czxid, version, aversion } = seen.stat;
+    const versions = { set: { version }, acl: { version: aversion }, delete: { version, aversion } }[op];
     try {
-      await edit(op, seen.path, { czxid, version: op === "acl" ? aversion : version, ...fields }, acl);
+      await edit(op, seen.path, { czxid, ...versions, ...fields }, acl);
     } catch (error) {
+      isAnswerLost ||= error.code === "CONNECTIONLOSS";
+      if (isAnswerLost && op === "delete" && error.code === "NONODE") return;
       if (error.code !== "BADVERSION") throw error;
-      seen = await api("znode", { path: seen.path });
-      patch(element, h("span", null, "The znode now has"), h("pre.data.text", { tabindex: 0 }, describe(seen)));
-      throw new Error(`${error.message} If you confirm again, you ${op === "delete" ? "delete" : "overwrite"} what it has now.`);
+      const now = await api("znode", { path: seen.path });
+      const isAsWanted = op === "set" ? toBase64Url(fromBase64(now.data ?? "")) === fields.data : aclText(now.acl) === acl?.trim();
+      if (isAnswerLost && isAsWanted) return;
+      patch(element, h("span", null, "The znode now has"), h("pre.data.text", { tabindex: 0 }, describe(now)));
+      const message = isAnswerLost ? "The znode has changed, perhaps by your earlier attempt. Nothing was saved now." : error.message;
+      throw objection(message, op === "delete" ? "Delete anyway" : "Overwrite", () => (seen = now));
     }
   }
   return { element, save };
@@ -187,8 +235,8 @@ function dataDialog(znode, done) {
     content: [subject(znode, "saved only if no other client has changed it"), data.element, change.element],
     async submit() {
       if (isJson(toText(bytes)) && !isJson(data.text()) && warnedOf !== data.base64()) {
-        warnedOf = data.base64();
-        throw new Error("The data was valid JSON, and now it is not. Correct it, or press Save again to store it as it is.");
+        const text = data.base64();
+        throw objection("The data was valid JSON, and now it is not.", "Save anyway", () => (warnedOf = text));
       }
       await change.save("set", { data: data.base64() });
       done(znode.path);
@@ -208,7 +256,8 @@ function aclDialog(znode, done) {
 }
 
 function deleteDialog(znode, done) {
-  const change = unlessChanged(znode, dataText);
+  const describe = (now) => (now.stat.aversion === znode.stat.aversion ? dataText(now) : `${dataText(now)}\n\nACL:\n${aclText(now.acl)}`);
+  const change = unlessChanged(znode, describe);
   openDialog({
     title: "Delete this znode?",
     action: "Delete",
@@ -221,28 +270,37 @@ function deleteDialog(znode, done) {
 /** Counts a subtree, and then deletes the counted znodes in batches. It needs only the `path` of `top`. */
 function subtreeDialog(top, done) {
   const [{ path }, extent, progress] = [top, h("p", { role: "status" }), h("p", { role: "status" })];
-  let [counted, deleted] = [null, 0];
+  // What the dialog shows, and what Delete applies to. They differ after a conflict, until the user accepts the new count.
+  let [shown, counted, deleted] = [null, null, 0];
   async function recount() {
-    counted = null;
     patch(extent, "Counting…");
-    counted = await api("subtree", { path }).finally(() => patch(extent));
-    const ephemerals = counted.ephemerals > 0 && `, including ${plural(counted.ephemerals, "ephemeral znode")}`;
-    patch(extent, "This deletes ", h("b", null, plural(counted.znodes, "znode")), ephemerals, ". The clients that watch them are notified. This cannot be undone.");
+    shown = await api("subtree", { path }).finally(() => patch(extent));
+    const ephemerals = shown.ephemerals > 0 && `, including ${plural(shown.ephemerals, "ephemeral znode")}`;
+    patch(extent, "This deletes ", h("b", null, plural(shown.znodes, "znode")), ephemerals, ". The clients that watch them are notified. This cannot be undone.");
+  }
+  async function prepare() {
+    await recount();
+    counted = shown;
   }
   async function submit(_, dialog) {
     try {
-      if (!counted) throw new Error("The znodes were not counted. Check their number, and confirm again.");
+      if (!counted) throw new Error("The znodes were not counted. Check their number.");
       while (dialog.open) {
-        const batch = await edit("deleteall", path, { zxid: counted.zxid });
+        const batch = await edit("deleteall", path, { zxid: counted.zxid, aclChanges: counted.aclChanges, ...(counted.isChecked && { isChecked: 1 }) });
         if (batch.isDone) return done(parentPath(path));
+        counted.isChecked = true;
         deleted += batch.deleted;
         patch(progress, `At least ${plural(deleted, "znode")} are deleted. Cancel keeps the rest.`);
       }
     } catch (error) {
+      // Later batches would delete what is unchanged, although the user has not accepted the conflict.
+      if (counted) counted.isChecked = false;
       // The number is out of date now. If the count fails too, its error is the more recent one.
       await recount();
-      throw error;
+      const now = shown;
+      const isConflict = !counted || error.status === 409;
+      throw isConflict ? objection(error.message, "Delete anyway", () => (counted = now)) : error;
     }
   }
-  openDialog({ title: "Delete this znode and all below it?", action: "Delete", isDangerous: true, content: [subject(top), extent, progress], prepare: recount, submit });
+  openDialog({ title: "Delete this znode and all below it?", action: "Delete", isDangerous: true, content: [subject(top), extent, progress], prepare, submit });
 }

@@ -115,8 +115,11 @@ const link = (view, parameters) => `#${view}${parameters ? `?${new URLSearchPara
 
 /** A znode's name or path. A sequence number stands out, and stays on one line. */
 function znodeName(name) {
-  const [start, number] = name.split(/(\d{10})$/);
+  const [start, number] = name.split(/(?<!\d)(\d{10})$/);
   return h("span.code.name", null, start, number && h("b", null, number));
 }
 
 const pathLink = (path) => h("a", { href: link("tree", { path }) }, znodeName(path));
+
+/** A text of the server, in which backticks mark a command. */
+const withCode = (text) => (typeof text === "string" ? text.split("`").map((part, index) => (index % 2 ? h("code", null, part) : part)) : text);

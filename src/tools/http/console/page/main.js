@@ -45,8 +45,8 @@ function renderVerdict() {
   byId("verdict").className = `verdict ${level}${isBrief ? " brief" : ""}`;
   patch(byId("verdict"), h("span.mark", null, icon(level)), h("div", null,
     h("h1", null, h("strong", null, `${title}.`), " ", headline),
-    isBrief ? advice.length > 0 && h("a", { href: link("overview") }, "What to do") : h("p", null, detail),
-    !isBrief && advice.length > 0 && h("div.advice", null, h("h2", null, "What to do"), h("ul", null, advice.map((text) => h("li", null, text))))));
+    isBrief ? advice.length > 0 && h("a", { href: link("overview") }, "What to do") : h("p", null, withCode(detail)),
+    !isBrief && advice.length > 0 && h("div.advice", null, h("h2", null, "What to do"), h("ul", null, advice.map((text) => h("li", null, withCode(text)))))));
   patch(byId("announcer"), `${title}. ${headline}`);
   document.title = `${title} · zoo-server`;
   const dot = `<svg xmlns="${SVG}" viewBox="0 0 2 2"><circle cx="1" cy="1" r=".8" fill="${ICON_COLORS[level]}"/></svg>`;
@@ -73,7 +73,11 @@ function route() {
   const [wanted, query] = location.hash.slice(1).split("?");
   const name = VIEWS.has(wanted) ? wanted : "overview";
   const entry = VIEWS.get(name);
-  entry.view ??= entry.build();
+  closeDialogs();
+  // A view that was left under another login may have names that this one must not see.
+  const token = sessionStorage.getItem(TOKEN);
+  if (current) VIEWS.get(current.name).token = token;
+  if (!entry.view || entry.token !== token) entry.view = entry.build();
   if (current?.name !== name) {
     byId("view").replaceChildren(entry.view.element);
     // If the focused link was removed with the old view, move the keyboard focus to the new view.

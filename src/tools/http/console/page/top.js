@@ -61,9 +61,11 @@ function topView() {
 
   function subtreeTable() {
     // A single znode without data is no subtree that anyone looks for.
-    const rows = top.subtrees.filter((row) => row.bytes > 0 || row.znodes > 1).filter((row) => !/^\/zookeeper(\/|$)/.test(row.path));
+    const withParts = (subtrees, depth) => subtrees.flatMap((row) => [{ ...row, depth }, ...withParts(row.parts ?? [], depth + 1)]);
+    const rows = withParts(top.subtrees, 0).filter((row) => row.bytes > 0 || row.znodes > 1).filter((row) => !/^\/zookeeper(\/|$)/.test(row.path));
+    const indented = { ...PATH, cell: (row) => h("div", { style: `margin-left: ${row.depth * 1.25}em` }, pathCell(row)) };
     const figure = (title, key, format) => ({ title, isNumber: true, sorted: key === "memory", cell: (row) => format(row[key]) });
-    const columns = [PATH, figure("Memory", "memory", size), figure("Znodes", "znodes", count), figure("Data", "bytes", size)];
+    const columns = [indented, figure("Memory", "memory", size), figure("Znodes", "znodes", count), figure("Data", "bytes", size)];
     return [table(ranking, columns, rows), rows.length === 0 && empty("The tree has no data.")];
   }
 
@@ -97,7 +99,7 @@ function topView() {
   ], top.nearly_full));
 
   function render() {
-    const logIn = user?.schemes.length > 0 && button(sessionStorage.getItem(TOKEN) ? "Change login" : "Log in", () => loginDialog(user.schemes, reload));
+    const logIn = accountButton(user, reload);
     if (failure) return patch(element, h("section.card", null, empty(h("p", null, failure.message), logIn)));
     const periods = choice("Period", [[5, "5 s"], [10, "10 s"], [60, "1 min"]], seconds, (chosen) => ((seconds = chosen), reload()));
     patch(element,

@@ -3,7 +3,12 @@
 
 const HEX_BYTES_MAX = 64 * 1024;
 
-const typedPath = (input) => `/${input.value.trim().replace(/^\/+|\/+$/g, "")}`;
+/** The path in a field. Spaces at its end are usually a slip, but count if a znode has such a name. */
+async function typedPath(input) {
+  const [exact, trimmed] = [input.value.trimStart(), input.value.trim()].map((text) => `/${text.replace(/^\/+|\/+$/g, "")}`);
+  const exists = exact !== trimmed && (await api("znode", { path: exact }).then(() => true, (error) => error.code === "NOAUTH"));
+  return exists ? exact : trimmed;
+}
 
 function breadcrumbs(path) {
   const names = path.split("/").filter(Boolean);
@@ -106,7 +111,7 @@ function treeView() {
     showError: (error) => empty(error.code === "NOAUTH" ? "The ACL does not let you list the children." : "There is nothing to list."),
   });
   const target = h("input.code", { name: "path", placeholder: "Go to /path", "aria-label": "Go to path", spellcheck: "false", autocapitalize: "none" });
-  const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), show(typedPath(target)), (target.value = "")) }, target);
+  const goTo = h("form", { onsubmit: (event) => (event.preventDefault(), typedPath(target).then(show), (target.value = "")) }, target);
   const quotas = quotasCard();
   const sidebar = card(listTitle, children.filter, children.element);
   const element = h("div.stack", null, h("div.heading", null, crumbs, h("div.actions", null, goTo, h("a", { href: link("search") }, "Find by name"), account)), h("div.browser", null, sidebar, details), quotas.element);
@@ -144,18 +149,10 @@ function treeView() {
 
   const logIn = (kind) => user?.schemes.length > 0 && button("Log in", () => loginDialog(user.schemes, identityChanged), kind);
 
-  async function logOut() {
-    // Ignore a failed request, because the login expires by itself.
-    await post("logout").catch(() => {});
-    sessionStorage.removeItem(TOKEN);
-    drafts.clear();
-    identityChanged();
-  }
-
   function renderAccount() {
     patch(account,
       h("span.identities", null, h("span.unseen", null, "Your identities: "), user?.identities.map(({ scheme, name }) => h("span.tag.code", null, name ? `${scheme}:${name}` : scheme))),
-      sessionStorage.getItem(TOKEN) ? button("Log out", logOut) : logIn());
+      accountButton(user, identityChanged));
   }
 
   function render() {
@@ -192,7 +189,7 @@ function searchView() {
   const top = h("input.code", { value: "/", "aria-label": "Search below", spellcheck: "false", autocapitalize: "none", onchange: () => list.restart() });
   const list = pagedList({
     label: "Part of the name, or a path",
-    load: async (page) => (page.filter.trim() ? api("search", { ...page, path: typedPath(top) }) : { total: 0, offset: 0 }),
+    load: async (page) => (page.filter.trim() ? api("search", { ...page, path: await typedPath(top) }) : { total: 0, offset: 0 }),
     render: (rows) => table("Znodes", [{ title: "Path", cell: (row) => pathLink(row.path) }], rows),
     nothing: "Type a part of a znode's name, or paste a path.",
     partial: "The search has stopped early. Type more of the name, or search below a deeper path.",
