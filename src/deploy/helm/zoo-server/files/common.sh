@@ -6,7 +6,8 @@ set -euo pipefail
 SUPER_PASSWORD=$(tr -d '\r\n' <<<"${SUPER_PASSWORD:-}")
 
 host() { echo "$STATEFUL_SET-$(($1 - 1)).$PEER_DOMAIN"; }
-member() { echo "server.$1=$(host "$1"):2888:3888:participant$CLIENT_ADDRESS"; }
+# member ID [ROLE]
+member() { echo "server.$1=$(host "$1"):2888:3888:${2:-participant}$CLIENT_ADDRESS"; }
 
 # as_super COMMAND ID...: runs a command of the shell on one of these members. CLIENT_JVMFLAGS names the certificates.
 as_super() {
