@@ -1,4 +1,4 @@
-# Runs three groups of tests/run for each change, and the long tests, the applications, the kernels, the counts, the advisories and Miri every night.
+# Runs three groups of tests/run for each change, and the long tests, the applications, the kernels, the counts, the advisories, the fuzzers and Miri every night.
 name: test
 
 on:
@@ -108,6 +108,23 @@ jobs:
           persist-credentials: false
       - run: cargo install --locked cargo-deny@0.22.3
       - run: cargo deny check advisories
+
+  fuzz:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    container:
+      image: rust:1.100-bookworm
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: tests/fuzz/run 600s
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: fuzz-findings
+          path: tests/fuzz/artifacts
 
   miri:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

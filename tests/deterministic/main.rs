@@ -7,6 +7,7 @@ mod bench_parts;
 mod crash_images;
 mod crash_rebuild;
 mod damage;
+mod peer_fuzz;
 #[path = "../common/skip.rs"]
 mod skip;
 mod storage_fuzz;

@@ -105,3 +105,76 @@ impl List {
 fn skip(is_critical: bool) -> Result<(), DerError> {
     if is_critical { Err(DerError("unsupported critical extension".into())) } else { Ok(()) }
 }
+
+#[cfg(test)]
+#[path = "../../../tests/common/edits.rs"]
+mod edits;
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::btree_set;
+    use proptest::prelude::*;
+    use rcgen::{
+        CertificateParams, CertificateRevocationListParams, CrlDistributionPoint, CrlIssuingDistributionPoint,
+        CrlScope, Issuer, KeyIdMethod, KeyPair, PKCS_ED25519, RevocationReason, RevokedCertParams, date_time_ymd,
+    };
+
+    use super::edits::damaged;
+    use super::*;
+
+    const URL: &str = "http://ca.example/list";
+
+    /// A list of these serial numbers, and its signer. Ed25519 gives every signature the same length.
+    fn signed(serials: &BTreeSet<u64>, year: i32) -> (Vec<u8>, Signer) {
+        let key = KeyPair::generate_for(&PKCS_ED25519).unwrap();
+        let authority = CertificateParams::default();
+        let signer = Signer::of(&Certificate::parse(authority.self_signed(&key).unwrap().der()).unwrap());
+        let this_update = date_time_ymd(year, 1, 1);
+        let revoked = |serial: &u64| RevokedCertParams {
+            serial_number: (*serial).into(),
+            revocation_time: this_update,
+            reason_code: serial.is_multiple_of(2).then_some(RevocationReason::KeyCompromise),
+            invalidity_date: None,
+        };
+        let distribution_point = CrlDistributionPoint { uris: vec![URL.to_owned()] };
+        let scope = CrlIssuingDistributionPoint { distribution_point, scope: Some(CrlScope::UserCertsOnly) };
+        let list = CertificateRevocationListParams {
+            this_update,
+            next_update: date_time_ymd(year + 1, 1, 1),
+            crl_number: 7.into(),
+            issuing_distribution_point: Some(scope),
+            revoked_certs: serials.iter().map(revoked).collect(),
+            key_identifier_method: KeyIdMethod::PreSpecified(vec![1; 20]),
+        };
+        (list.signed_by(&Issuer::new(authority, key)).unwrap().der().to_vec(), signer)
+    }
+
+    proptest! {
+        /// From 2050 on, a time has another format.
+        #[test]
+        fn a_list_is_read_as_written(serials in btree_set(prop_oneof![1..300_u64, any::<u64>()], 0..8), year in 2040..2060) {
+            let (bytes, signer) = signed(&serials, year);
+            let list = List::verify(&bytes, &signer).unwrap();
+            let number = |serial: &Bytes| serial.iter().fold(0, |number, byte| number << 8 | u64::from(*byte));
+            prop_assert_eq!(list.revoked.iter().map(number).collect::<BTreeSet<_>>(), serials);
+            prop_assert_eq!(list.issued, date_time_ymd(year, 1, 1).unix_timestamp());
+            prop_assert!(list.is_for(&[URL.to_owned()]) && !list.is_for(&[]) && list.omits_authorities);
+        }
+    }
+
+    #[test]
+    fn a_damaged_list_is_refused_or_says_the_same() {
+        let (bytes, signer) = signed(&BTreeSet::from([2, 129, u64::MAX]), 2049);
+        let expected = format!("{:?}", List::verify(&bytes, &signer).unwrap());
+        let fields = signed_parts(&bytes).unwrap().0.to_vec();
+        proptest!(ProptestConfig::with_cases(3000), |(list in damaged(vec![bytes]), fields in damaged(vec![fields]))| {
+            if let Ok(list) = List::verify(&list, &signer) {
+                prop_assert_eq!(&format!("{list:?}"), &expected);
+            }
+            // A CA could sign any bytes.
+            if let Ok((_, list)) = der::decode_sequence(&fields, List::read) {
+                prop_assert!(list.revoked.iter().map(Bytes::len).sum::<usize>() < fields.len());
+            }
+        });
+    }
+}

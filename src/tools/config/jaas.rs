@@ -162,9 +162,9 @@ impl Words<'_> {
         loop {
             let blank = self.rest.len() - self.rest.trim_start_matches(|letter| letter <= ' ').len();
             self.skip(blank);
-            if self.rest.starts_with("/*") {
-                let Some(end) = self.rest.find("*/") else { return Err(self.error("unterminated comment")) };
-                self.skip(end + 2);
+            if let Some(comment) = self.rest.strip_prefix("/*") {
+                let Some((_, after)) = comment.split_once("*/") else { return Err(self.error("unterminated comment")) };
+                self.skip(self.rest.len() - after.len());
             } else if self.rest.starts_with('/') {
                 // Java also treats a single slash as the start of a comment.
                 self.skip(self.rest.find('\n').unwrap_or(self.rest.len()));
@@ -220,6 +220,9 @@ impl Words<'_> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
 
     fn parse(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, JaasError> {
@@ -295,6 +298,31 @@ mod tests {
             let error = parse(text).unwrap_err();
             assert_eq!(error.line, line, "{text}: {error}");
             assert!(error.to_string().starts_with(problem), "{text}: {error}");
+        }
+    }
+
+    /// Blanks and comments.
+    const GAP: &str = r#"([ \t\n]|\r\n| //[ a-z"=;*/]{0,8}\n| /\*[ a-z"=;/\n]{0,8}\*/){1,3}"#;
+
+    proptest! {
+        #[test]
+        fn options_are_read_as_written(options in vec(("[a-z_]{1,4}", r#"[ -#%-~\u{e4}\u{20ac}]{0,12}"#, GAP), 0..5), gap in GAP) {
+            let mut text = ["Server", "{", "a.B", "required", ""].join(&gap);
+            for (key, value, gap) in &options {
+                let value = value.replace('\\', r"\\").replace('"', "\\\"");
+                text += &format!("{key}{gap}={gap}\"{value}\"{gap}");
+            }
+            text += &[";", "}", ";", ""].join(&gap);
+            prop_assert_eq!(one(&text), options.into_iter().map(|(key, value, _)| (key, value)).collect::<BTreeMap<_, _>>());
+        }
+
+        #[test]
+        fn an_error_has_a_line_and_no_password(rest in r#"([{};="'\\/* \n$\u{201c}]|secret|a=|\\7|\$\{|; ?\};){0,12}"#) {
+            let text = format!("Server {{ M required user_a=\"secret{rest}");
+            if let Err(error) = parse(&text) {
+                prop_assert!((1..=text.split('\n').count()).contains(&error.line));
+                prop_assert!(!error.to_string().contains("secret"), "{error}");
+            }
         }
     }
 }

@@ -167,6 +167,9 @@ pub(crate) fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
     use super::*;
 
     fn pairs(text: &str) -> Vec<(String, String)> {
@@ -238,5 +241,53 @@ mod tests {
     fn lines_are_numbered_where_they_begin() {
         let entries = parse("# c\n\na=1\\\n  2\\\n  3\nb=4\r\n\rc=5").unwrap();
         assert_eq!(entries.iter().map(|entry| entry.line).collect::<Vec<_>>(), [3, 6, 8]);
+    }
+
+    /// Escapes each character in one of the ways that Java reads. A line may be continued after any of them.
+    fn written(letters: &[(char, u8)], line_end: &str) -> String {
+        let write = |&(letter, way): &(char, u8)| {
+            let units =
+                |letter: char| letter.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")).collect();
+            let text: String = match letter {
+                _ if way % 4 == 0 || letter.is_control() => units(letter),
+                ' ' | '=' | ':' | '#' | '!' | '\\' => format!("\\{letter}"),
+                _ => letter.to_string(),
+            };
+            if way > 220 { format!("{text}\\{line_end} \t") } else { text }
+        };
+        letters.iter().map(write).collect()
+    }
+
+    proptest! {
+        #[test]
+        fn entries_are_read_as_written(
+            entries in vec((vec(any::<(char, u8)>(), 1..6), "[ \t]{0,2}[=: ] ?", vec(any::<(char, u8)>(), 0..6)), 0..4),
+            line_end in "\n|\r\n|\r",
+            comment in r"( ?[#!][ -~]{0,6})?",
+        ) {
+            let plain = |letters: &[(char, u8)]| String::from_iter(letters.iter().map(|(letter, _)| letter));
+            let mut text = String::new();
+            let mut expected = Vec::new();
+            for (key, separator, value) in &entries {
+                text += &format!("{comment}{line_end}");
+                expected.push((plain(key), plain(value), text.matches(&line_end).count() + 1));
+                // Blanks after a continuation are dropped, so they cannot separate.
+                text += &format!("{}k{separator}{}{line_end}", written(key, &line_end), written(value, &line_end));
+            }
+            let read = |entry: Entry| (entry.key.strip_suffix('k').unwrap().to_owned(), entry.value, entry.line);
+            prop_assert_eq!(Vec::from_iter(parse(&text)?.into_iter().map(read)), expected);
+        }
+
+        #[test]
+        fn any_text_gives_ordered_entries_or_a_line(text in r"([a=: #!\\\n\r\u{e4}]|\\u|d83d|\\\n){0,16}") {
+            let lines = text.replace("\r\n", "\n").split(['\n', '\r']).count();
+            match parse(&text) {
+                Ok(entries) => {
+                    prop_assert!(entries.iter().all(|entry| 1 <= entry.line && entry.line <= entry.last_line && entry.last_line <= lines));
+                    prop_assert!(entries.is_sorted_by(|one, next| one.last_line < next.line));
+                }
+                Err(error) => prop_assert!(text.contains("\\u") && error.line <= lines),
+            }
+        }
     }
 }

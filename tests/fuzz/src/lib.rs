@@ -1,9 +1,11 @@
 //! The bodies of the fuzz targets, and their seed inputs.
 //!
-//! [`clients`] and [`requests`] are also compiled into `tests/deterministic/wire_fuzz.rs`, which needs no nightly.
+//! `tests/deterministic` also runs some of them, with seeded input.
 
 pub mod clients;
+pub mod digest_md5;
 pub mod files;
+pub mod quorum;
 pub mod requests;
 pub mod storage;
 

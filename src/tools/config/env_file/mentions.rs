@@ -98,3 +98,50 @@ fn words(text: &str) -> Vec<Word<'_>> {
     }
     words
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use proptest::sample::select;
+
+    use super::*;
+
+    /// Lines in which `@` stands for a flag, and whether bash may leave that flag out.
+    const LINES: &[(&str, bool)] = &[
+        (r#"JVMFLAGS="$JVMFLAGS @""#, false),
+        ("export JVMFLAGS+=' @' # it's \"not\" -Dcomment", false),
+        ("A=\"if; #\"; JVMFLAGS=\"-Xmx1g \\\n  @\"", false),
+        (r#"if [ -f /a ]; then JVMFLAGS="@"; fi"#, true),
+        ("[ -n \"$A\" ] &&\n  JVMFLAGS='@'", true),
+        ("case $A in\n  a) JVMFLAGS=\"@\" ;;\nesac", true),
+        ("f() {\n  JVMFLAGS=\"@\"\n}", true),
+        (r#"JVMFLAGS="${JVMFLAGS:- @}""#, true),
+    ];
+
+    proptest! {
+        #[test]
+        fn each_flag_is_found_in_any_sequence_of_commands(commands in vec((select(LINES), r"-D[a-z]{1,4}(\.[a-z]{2})?(=[a-z0-9/:,#;=]{0,8})?"), 0..6)) {
+            let mut text = String::new();
+            let mut expected = Vec::new();
+            for ((line, is_optional), flag) in commands {
+                let (before, after) = line.split_once('@').unwrap();
+                text += before;
+                expected.push((flag.clone(), Location::Line { file: "f".into(), line: text.split('\n').count() }, is_optional));
+                text += &format!("{flag}{after}\n");
+            }
+            let found = find(Path::new("f"), &text);
+            prop_assert!(found.iter().all(|mention| mention.variable == Some("JVMFLAGS")));
+            prop_assert_eq!(Vec::from_iter(found.into_iter().map(|it| (it.flag, it.place, it.is_optional))), expected);
+        }
+
+        #[test]
+        fn any_text_yields_only_flags_of_their_lines(text in r#"([ \n;#'"\\{}()=$\u{e4}]|-Da|if |fi|&&|<<|JVMFLAGS=){0,24}"#) {
+            for mention in find(Path::new("f"), &text) {
+                let Location::Line { line, .. } = mention.place else { panic!("no line") };
+                prop_assert!(text.split('\n').nth(line - 1).unwrap().contains(&mention.flag));
+                prop_assert!(mention.matches(&mention.flag) && mention.name().starts_with('a'));
+            }
+        }
+    }
+}
