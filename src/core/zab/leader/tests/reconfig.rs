@@ -302,7 +302,7 @@ fn a_removed_leader_designates_the_most_current_follower_and_waits_for_learners_
     assert_eq!(actions(&mut leader), []);
     assert!(!leader.is_configuration_saved());
     // Each learner saves the configuration before it disconnects, so a closed link counts as a confirmation.
-    leader.link_closed(B);
+    lose_apache(&mut leader, B);
     assert_eq!(actions(&mut leader), []);
     assert!(leader.is_configuration_saved());
     leader.link_closed(C);
