@@ -6,6 +6,7 @@
 //! | [`acceptor`] | the server's configuration |
 //! | [`connector`] | a client's configuration, including the servers that it trusts |
 //! | [`keys`] | loads private keys and restores the parts that Java omits |
+//! | `key_exchange` | chooses the group for which the client has sent a key share |
 //! | [`session`] | encrypts and decrypts one connection |
 //! | [`trust`] | verifies certificates by Java's rules |
 //! | [`own`] | verifies the server's own certificates as its peers would |
@@ -26,8 +27,8 @@ mod crl;
 pub mod crypto;
 pub mod der;
 mod error;
-pub mod key_exchange;
-mod keys;
+mod key_exchange;
+pub mod keys;
 mod names;
 pub mod own;
 pub mod revocation;
