@@ -107,7 +107,8 @@ fn write_all(args: &CertsArgs) -> Result<()> {
     owner::create_folders(&args.out.join(ISSUED))?;
     let mut written = Vec::new();
     for (names, number) in members.into_iter().zip(earlier.len() + 1..) {
-        let (folder, key) = (args.out.join(&names[0]), new_key()?);
+        let folder = args.out.join(&names[0]);
+        let key = new_key()?;
         let copy = args.out.join(ISSUED).join(format!("{number:04}-{}.pem", names[0]));
         let params = parameters(names, args, &earlier)?;
         let (certificate, until) = (params.signed_by(&key, &issuer)?, params.not_after.date());

@@ -72,7 +72,8 @@ pub(super) fn authorize_paths(
     headers: &HeaderMap,
     proved: Vec<Id<'static>>,
 ) -> Result<Vec<Id<'static>>, Failure> {
-    let (rules, proved) = (&context.options.clients, reader(context, peer, headers, proved)?);
+    let rules = &context.options.clients;
+    let proved = reader(context, peer, headers, proved)?;
     let counts = |id: &Id<'_>| ["super", "sasl"].contains(&&*id.scheme) || rules.enforced_schemes.contains(&*id.scheme);
     if !rules.requires_login || peer.certificate_subject.is_some() || proved.iter().any(counts) {
         return Ok(proved);
