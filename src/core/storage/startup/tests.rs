@@ -152,3 +152,49 @@ fn a_discard_outranks_all_work_and_work_outranks_what_is_done() {
     let names = ["restore.done.1.2", &import, "restore.reading", "restore.begun.1.2", "discard", "discard.begun.1"];
     assert!(names.map(|name| Intent::parse(name).expect("a record").rank()).is_sorted_by(|one, next| one < next));
 }
+
+/// Each list has the alternatives for one fact.
+const FACTS: [&[&str]; 10] = [
+    &["", "member", "only-voter"],
+    &["", "no-autocreate"],
+    &["", "archives", "archives archive-ahead", "archives archive-level"],
+    &["", "followed", "waited", "diverged", "restored", "promised"],
+    &[
+        "",
+        "uncompared",
+        "own-newer",
+        "apache-newer",
+        "apache-newer used",
+        "apache-newer used lone",
+        "both-changed",
+        "backup",
+    ],
+    &["", "guard", "guard empty"],
+    &["", "reset", "nested"],
+    &["", "initialize"],
+    &["", "discard", "import.begun.7.0", "restore.staged.1.2", "restore.reading"],
+    &["", "log.N", "has-log", "snapshot.N", "snapshot.N has-log log.N", "has-log log.N.damaged"],
+];
+
+/// For each outcome, the record has the number of combinations that lead to it, and a checksum of them.
+#[test]
+fn every_combination_of_facts_has_its_recorded_outcome() {
+    let mut outcomes = std::collections::BTreeMap::<String, (u32, crc32fast::Hasher)>::new();
+    for number in 0..FACTS.iter().map(|alternatives| alternatives.len()).product() {
+        let choose = |rest: &mut usize, alternatives: &&[&'static str]| {
+            let chosen = alternatives[*rest % alternatives.len()];
+            *rest /= alternatives.len();
+            Some(chosen)
+        };
+        let words = FACTS.iter().scan(number, choose).collect::<Vec<_>>().join(" ");
+        let outcome = plan_for(&words).map_or_else(|refusal| refusal.to_string(), |steps| format!("{steps:?}"));
+        let (count, sum) = outcomes.entry(outcome).or_default();
+        *count += 1;
+        sum.update(words.as_bytes());
+    }
+    let line = |(outcome, (count, sum)): (String, (u32, crc32fast::Hasher))| {
+        format!("{count:6} {:08x} {outcome}\n", sum.finalize())
+    };
+    let record: String = outcomes.into_iter().map(line).collect();
+    assert!(record == include_str!("outcomes.txt"), "if this change is meant, outcomes.txt becomes:\n{record}");
+}
