@@ -19,6 +19,7 @@ use crate::network::Machine;
 use crate::plan::{Fault, Handicap, Loss, Sickness, WIPED_FOR, Wipe};
 use crate::rot::Rot;
 use crate::server::{Crash, Server};
+use crate::start::Markers;
 use crate::world::{Due, Mend, World};
 
 /// The zxids of the snapshots on a disk.
@@ -271,6 +272,7 @@ impl World {
         self.ledger.disk_states[server].fall_back(newest_snapshot(&own.device));
         files.extend(own.device.files().into_iter().filter(|(name, _)| is_beside_snapshots(name)));
         own.device = SimDisk::with_files(files);
+        own.markers.has_lost_log = true;
         own.trust = if own.current_epoch > Epoch(0) { Trust::Recovering } else { Trust::Empty };
         self.stats.restored += 1;
     }
@@ -293,6 +295,7 @@ impl World {
         own.current_epoch = Epoch(0);
         own.accepted_epoch = Epoch(0);
         own.log_copy = None;
+        own.markers = Markers::default();
         (own.device, own.rot) = (SimDisk::new(self.random.next_u64()), Rot::default());
         self.ledger.disk_states[server].lose();
         self.stats.wiped += 1;

@@ -66,6 +66,7 @@ mod sabotage;
 mod scenarios;
 mod server;
 mod sick;
+mod start;
 mod volume;
 mod world;
 

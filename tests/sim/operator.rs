@@ -20,6 +20,7 @@ use crate::linear;
 use crate::network::server_id;
 use crate::plan::{Intervention, Plan, Sabotage, WIPED_FOR};
 use crate::server::{Crash, Process, SHUTDOWN_MAX};
+use crate::start::Markers;
 use crate::world::{Due, Mend, World};
 
 /// How far the wall clocks advance during an intervention.
@@ -29,6 +30,7 @@ const INTERVENTION_MS: i64 = 3_600_000;
 #[derive(Clone)]
 pub struct Volume {
     device: SimDisk,
+    markers: Markers,
     content: DiskState,
     trust: Trust,
     current_epoch: Epoch,
@@ -41,6 +43,7 @@ impl World {
         let own = &self.servers[server];
         Volume {
             device: own.device.crash_image(self.random.next_u64()),
+            markers: own.markers,
             content: self.ledger.disk_states[server].clone(),
             trust: own.trust,
             current_epoch: own.current_epoch,
@@ -61,10 +64,11 @@ impl World {
 
     /// Gives a stopped server a copy of `volume`.
     pub fn attach(&mut self, server: usize, volume: &Volume) {
-        let Volume { device, content, trust, current_epoch, accepted_epoch } = volume.clone();
+        let Volume { device, markers, content, trust, current_epoch, accepted_epoch } = volume.clone();
         self.trace(|| format!("server {server} gets a volume: {trust:?}, {current_epoch:?}, {}", content.last()));
         let own = &mut self.servers[server];
         own.device = device.crash_image(0);
+        own.markers = markers;
         own.trust = trust;
         own.current_epoch = current_epoch;
         own.accepted_epoch = accepted_epoch;

@@ -4,17 +4,16 @@
 //! repairs it. The operator always has what that takes, because the simulator remembers each flip.
 
 use zoo_core::ids::{Epoch, Zxid};
-use zoo_core::storage::StorageError;
 use zoo_core::storage::damaged::{SUFFIX, is_damaged};
 use zoo_core::storage::log::format::SECTOR_LEN;
 use zoo_core::storage::log::segment_sequence;
-use zoo_core::storage::salvage::{self, Remedy, RepairOptions, Source};
+use zoo_core::storage::salvage::{self, RepairOptions, Source};
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::snapshot_zxid;
+use zoo_core::storage::startup::Refusal;
 use zoo_core::wire::trust::Trust;
 
 use crate::ledger::DiskState;
-use crate::network::server_id;
 use crate::server::Crash;
 use crate::world::{Due, Mend, World};
 
@@ -120,24 +119,16 @@ impl World {
         self.trace(|| format!("{name} of server {server} rots at {offset}"));
     }
 
-    /// Does what the server does when recovery has failed with `error`.
-    pub fn set_damage_aside(
-        &mut self,
-        server: usize,
-        disk: &mut SimDisk,
-        error: StorageError,
-    ) -> Result<(), StorageError> {
-        let is_alone = self.files(server).0.participants().all(|voter| voter.id == server_id(server));
+    /// Performs the step that sets the files aside because of this `defect`.
+    pub fn set_damage_aside(&mut self, server: usize, disk: &mut SimDisk, defect: Refusal) -> Result<(), Refusal> {
         let own = &mut self.servers[server];
         if !own.rot.is_rotten() {
-            return Err(error);
+            return Err(defect);
         }
         if !own.rot.is_interrupted {
-            if is_alone || salvage::remedy(disk, &error)? != Remedy::SetAside {
-                return Err(error);
-            }
             let damaged = (self.ledger.disk_states[server].clone(), std::mem::take(&mut own.rot.flips));
-            if salvage::saved_epochs(disk)?.is_some_and(|saved| !saved.has_damaged_files()) {
+            if salvage::saved_epochs(disk).map_err(Refusal::Unreadable)?.is_some_and(|saved| !saved.has_damaged_files())
+            {
                 own.rot.aside = Some(damaged);
             }
             own.trust = Trust::Recovering;
@@ -146,10 +137,10 @@ impl World {
             own.rot.is_interrupted = true;
             self.ledger.disk_states[server].lose();
             self.stats.damaged += 1;
-            self.trace(|| format!("server {server} sets its files aside: {error}"));
+            self.trace(|| format!("server {server} sets its files aside: {defect}"));
             self.repair_later(server);
         }
-        salvage::set_aside(disk, true)
+        salvage::set_aside(disk, true).map_err(Refusal::Unreadable)
     }
 
     /// Call this when recovery has succeeded.
@@ -216,6 +207,7 @@ impl World {
         self.trace(|| format!("the operator repairs server {server}: {repaired:?}"));
         self.check(repaired.map(drop).map_err(|error| format!("server {server} cannot be repaired: {error}")));
         self.ledger.disk_states[server] = content;
+        self.servers[server].markers.forget_witness();
         self.stats.repaired += 1;
     }
 }

@@ -20,17 +20,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
-use zoo_core::pipeline::{self, Pipeline};
 use zoo_core::replica::event::{Action, DialId, Event, LinkId, Options};
 use zoo_core::replica::message::{ServingState, ToShard};
 use zoo_core::replica::{Intake, MemoryReport, Now, PORTION_MIN, Replica, USUAL_RECORD_LEN, ceiling};
-use zoo_core::session::{Sessions, first_id};
 use zoo_core::shard::Shared;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::{Disk, DiskError};
 use zoo_core::storage::engine::{Command, LogCore, Report, RoomState};
 use zoo_core::storage::epochs::EpochChange;
-use zoo_core::storage::log::{Batch, BatchBuilder, LogIndex};
+use zoo_core::storage::log::{Batch, BatchBuilder};
 use zoo_core::storage::recovery;
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::time::{Instant, WallTime};
@@ -40,24 +38,22 @@ use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
 use zoo_core::wire::trust::Trust;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader, TxnRecord};
-use zoo_core::zab::History;
 use zoo_runtime::server::options::ConfigStore;
 
 use crate::addresses::Addresses;
 use crate::apache::RECORD_LEN_MAX;
 use crate::clock::Clock;
-use crate::ensemble;
 use crate::faults::snapshots;
 use crate::files::Configurations;
 use crate::folder::Folder;
 use crate::hangs::{self, Hangs};
 use crate::host::Host;
-use crate::ledger::Logged;
 use crate::mirror;
-use crate::network::{Life, StreamId, server_id};
+use crate::network::{Life, StreamId};
 use crate::plan::Sabotage;
 use crate::random::Random;
 use crate::rot::Rot;
+use crate::start::Markers;
 use crate::world::{Due, Mend, STEPS_AT_ONCE_MAX, World};
 
 const SNAPSHOTS_RETAINED: usize = 3;
@@ -93,8 +89,9 @@ pub struct Server {
     /// The process crashes after this many more steps.
     pub crash_after: Option<(u32, Crash)>,
     pub rot: Rot,
+    pub markers: Markers,
     /// The wall-clock times of its starts, in milliseconds.
-    start_times: BTreeSet<i64>,
+    pub start_times: BTreeSet<i64>,
     /// Its machine has power.
     pub is_powered: bool,
     /// The operator is about to start the server.
@@ -140,6 +137,7 @@ impl Server {
             paused_until: 0,
             crash_after: None,
             rot: Rot::default(),
+            markers: Markers::default(),
             start_times: BTreeSet::new(),
             is_powered: true,
             is_starting: false,
@@ -430,16 +428,8 @@ impl World {
                 self.at(0, Due::ShardTick { server, life });
                 self.votes_again(server);
             }
-            Err(error) => self.refused_to_start(server, &error),
+            Err(refusal) => self.refused_to_start(server, &refusal),
         }
-    }
-
-    fn refused_to_start(&mut self, server: usize, error: &StorageError) {
-        self.trace(|| format!("server {server} does not start: {error}"));
-        if !matches!(error, StorageError::Disk(_)) && !self.replace_damaged_files(server) {
-            self.check(Err(format!("server {server} does not start: {error}")));
-        }
-        self.start_later(server);
     }
 
     pub fn start_later(&mut self, server: usize) {
@@ -452,100 +442,6 @@ impl World {
             };
             self.at(delay, Due::Start { server });
         }
-    }
-
-    fn recover(&mut self, server: usize, disk: &mut SimDisk) -> Result<(LogCore, Replica), StorageError> {
-        let options = self.recovery_options();
-        let recover = |disk: &mut SimDisk| recovery::recover(disk, &options, &mut |_| {});
-        let mut recovered =
-            recover(disk).or_else(|error| self.set_damage_aside(server, disk, error).and_then(|()| recover(disk)))?;
-        self.note_recovery(server);
-        let index = LogIndex::read(disk)?;
-        let zxid = recovered.tree.view().zxid();
-        let mut base = index.reaches_back_to().or(recovered.snapshot).unwrap_or(Zxid::ZERO);
-        if let Some(snapshot) = recovered.snapshot.filter(|_| self.servers[server].rot.is_rotten()) {
-            // The log before the snapshot may be damaged.
-            base = snapshot;
-            recovered.history.retain(|(zxid, _)| *zxid > base);
-        }
-        let mut records = Vec::new();
-        let mut replay = index.replay(base)?;
-        while let Some(sub_batch) = replay.next_segment(disk)? {
-            records.extend(sub_batch.records().map(|record| Logged::new(record.zxid, record.payload)));
-        }
-        if recovered.log.repairs.behind_snapshot.is_some() {
-            // The log continues after the snapshot, and its old records are discarded.
-            (base, records) = (zxid, Vec::new());
-        }
-        let first_kept = recovered.history.first().map(|(zxid, _)| *zxid);
-        let before_first = first_kept.map(|first| {
-            let index = records.partition_point(|record| record.zxid < first);
-            index.checked_sub(1).map_or(base, |index| records[index].zxid)
-        });
-        let log_id = self.random.next_u64();
-        // `open` syncs the recovered records. Until it succeeds, they do not count as durable (seed 316441).
-        let core = LogCore::open(disk, self.storage_options(), &recovered.log, log_id)?;
-        let verdict = self.ledger.recovered(server, base, records);
-        self.check(verdict);
-        self.misremember(&mut recovered);
-        let zxid = recovered.tree.view().zxid();
-        let own = &mut self.servers[server];
-        // Session ids begin at the start time, so no two starts may have the same one (A5).
-        while !own.start_times.insert(own.clock.now(self.now).wall.0) {
-            own.clock.wall_shift_ms += 1;
-        }
-        let now = own.clock.now(self.now);
-        let id = if self.plan.is_ensemble() { server_id(server) } else { server_id(0) };
-        let mut sessions = Sessions::new(self.plan.tick_ms, first_id(id, now.wall));
-        for (session, timeout_ms) in recovered.sessions {
-            sessions.add(session, timeout_ms, None, now.instant);
-        }
-        let tick = self.plan.tick_ms as i32;
-        let pipeline_options = pipeline::Options {
-            // A double (a second handle of a client's session) may request a shorter timeout than a normal client does.
-            session_timeout_min_ms: if self.plan.doubles > 0 { 1 } else { 2 * tick },
-            session_timeout_max_ms: 20 * tick,
-            txn_bytes_max: RECORD_LEN_MAX - 4096,
-            epoch_txns_max: self.plan.epoch_txns_max,
-            close_step_ephemerals: self.plan.close_step_ephemerals,
-            reconfig_enabled: true,
-            auth: pipeline::auth::Options { skip_acl: self.plan.reconfigures, ..Default::default() },
-            ..pipeline::Options::default()
-        };
-        let mut pipeline = Pipeline::new(pipeline_options, recovered.tree, sessions, zxid);
-        if self.uses_session_keys(server) {
-            pipeline.use_session_keys((u128::from(log_id) * 0x1_0000_0001_0001).to_be_bytes());
-        }
-        let seed = self.random.next_u64();
-        let options = self.replica_options(seed);
-        if !self.plan.is_ensemble() {
-            return Ok((core, Replica::new(options, pipeline, now)));
-        }
-        let records = recovered.history;
-        // The history's base is the zxid before its first record, or the snapshot's zxid if it has no records.
-        let base = match records.first() {
-            None => zxid,
-            Some((first, _)) => before_first.unwrap_or(Zxid(first.0 - 1)),
-        };
-        let history = History::recovered(ensemble::history_options(&self.plan), base, records);
-        let mut ensemble = ensemble::options(&self.plan, server);
-        let (committed, proposed) = self.files(server);
-        ensemble.configurations = zoo_core::quorum::Configurations::new(committed, proposed);
-        let epochs = recovered.epochs;
-        ensemble.is_new |= self.sabotages(Sabotage::TrustedDamage) && epochs.has_damaged_files();
-        self.servers[server].current_epoch = epochs.current;
-        self.servers[server].accepted_epoch = epochs.accepted;
-        Ok((core, Replica::join(options, ensemble, pipeline, epochs, history, now)))
-    }
-
-    /// Whether the process that is about to start derives session passwords from keys. In some runs, about half of the
-    /// processes use no keys. This simulates servers that are switched to Apache ZooKeeper and back.
-    fn uses_session_keys(&self, server: usize) -> bool {
-        let seed = self.plan.seed ^ 0x5e55;
-        let is_mixed = Random::new(seed).one_in(4);
-        let process = u64::from(self.servers[server].life) << 8 | server as u64;
-        let is_apache = is_mixed && Random::new(seed ^ (process << 16)).one_in(2);
-        !is_apache
     }
 
     /// Begins a clean shutdown, as SIGTERM does. The process exits when its log is closed.
@@ -1050,6 +946,9 @@ impl World {
     pub fn log_turn(&mut self, server: usize) {
         let Some(process) = self.process(server) else { return };
         process.is_log_due = false;
+        let witness = process.core_mut().witness();
+        self.servers[server].markers.note_running(witness);
+        let Some(process) = self.process(server) else { return };
         for work in std::mem::take(&mut process.commands) {
             match work {
                 LogWork::Core(command) => {
@@ -1173,6 +1072,7 @@ impl World {
                 Report::Durable { through, took } => {
                     self.watch_disk(server, |hangs, now| hangs.written(took, through, now));
                     self.ledger.durable(server, through);
+                    self.servers[server].markers.has_log = true;
                     self.note(13, through.0 as u64);
                 }
                 Report::Room(room) => {
@@ -1252,11 +1152,13 @@ impl World {
                     assert!(self.servers[server].rot.is_rotten(), "{report:?}, although nothing has changed the files");
                 }
                 Report::Closed => {
+                    let witness = process.core_mut().witness();
                     // A save waits for the records before it, which a full disk may never take.
                     if process.shutdown == Some(true) && (process.saving.is_empty() || !process.is_full) {
                         self.ledger.disk_states[server].stopped();
                         self.stats.stops += 1;
                     }
+                    self.servers[server].markers.note_stopped(witness);
                     self.crash(server, Crash::Kill);
                     return false;
                 }

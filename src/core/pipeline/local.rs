@@ -1,6 +1,7 @@
 //! Manages the sessions that exist only on this server, either permanently or until they are replicated:
 //! - local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
 //!   `QuorumZooKeeperServer.checkUpgradeSession`);
+//! - sessions that begin while the disk is full, and become global with their first write;
 //! - sessions that a learner has requested from the leader;
 //! - sessions of a read-only server (Apache's `ReadOnlyZooKeeperServer`).
 //!
@@ -210,6 +211,12 @@ impl Pipeline {
     /// Checks whether the request's session must first be upgraded from local to global (Apache's
     /// `checkUpgradeSession`).
     pub fn upgrade_for(&self, session: SessionId, op: OpCode, body: &[u8]) -> Upgrade {
+        if !self.creates_local_sessions() {
+            // Only a full disk has made such a session local. Its client expects an ordinary one.
+            let must_upgrade =
+                self.is_local(session) && matches!(self.class_of(op), Class::Write | Class::Multi | Class::KeeperWrite);
+            return if must_upgrade { Upgrade::Needed } else { Upgrade::NotNeeded };
+        }
         if !matches!(op.logged_as(), OpCode::CREATE | OpCode::CREATE2 | OpCode::MULTI) || !self.is_local(session) {
             return Upgrade::NotNeeded;
         }

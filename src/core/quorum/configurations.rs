@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::membership::Membership;
+use super::voters::Voters;
 use crate::ids::{ServerId, Zxid};
 use crate::wire::quorum::StateSummary;
 
@@ -26,6 +27,8 @@ pub struct Answers<'a> {
     pub position: StateSummary,
     /// How far the candidate's damaged files reach.
     pub damaged_through: Zxid,
+    /// The voters under which the candidate's history was written, if an operator has replaced them since.
+    pub former: Option<&'a Voters>,
     /// The servers that have answered and are not known to be ahead, including the candidate.
     pub answered: &'a BTreeSet<ServerId>,
     /// The servers that have answered and are ahead of the candidate.
@@ -111,7 +114,7 @@ impl Configurations {
     /// A server that is ahead never counts towards the quorum of the committed configuration. If it is a voter in that
     /// configuration, it can win an election and lead instead.
     pub fn may_begin_epoch(&self, answers: Answers<'_>) -> bool {
-        let Answers { candidate, position, damaged_through, answered, ahead, recovering } = answers;
+        let Answers { candidate, position, damaged_through, former, answered, ahead, recovering } = answers;
         let suffices = |answered: &BTreeSet<ServerId>| {
             let (complete, newest) = (answered - recovering, self.newest());
             let was_never_active = position.current <= Zxid(newest.version).epoch()
@@ -119,6 +122,7 @@ impl Configurations {
             answered.contains(&candidate)
                 && self.contains_quorum(answered)
                 && position.end() >= damaged_through
+                && former.is_none_or(|former| former.are_heard(answered, &complete))
                 && self.committed.suffices(answered, &complete)
                 && (was_never_active || newest.suffices(answered, &complete))
         };

@@ -11,6 +11,7 @@
 //! - `arithmetic`: which sets of servers are quorums.
 //! - `membership`: a whole configuration and its text format.
 //! - `configurations`: the committed and the proposed configuration, and the rules for both at once.
+//! - `voters`: what a member saves of a configuration, to notice an edit.
 //! - `change`: applying a `reconfig` request.
 //! - `java_order`: the order in which Java lists the members. The text format must use the same order.
 
@@ -20,9 +21,11 @@ mod configurations;
 mod java_order;
 mod member;
 mod membership;
+mod voters;
 
 pub use arithmetic::Quorums;
 pub use change::{Change, ChangeRefused, ChangeRules};
 pub use configurations::{Answers, Configurations};
 pub use member::{HostPort, Member, PeerAddress, PeerType, QuorumError, QuorumErrorKind};
 pub use membership::{MEMBERS_MAX, Membership, TEXT_MAX};
+pub use voters::Voters;

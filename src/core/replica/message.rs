@@ -369,6 +369,8 @@ pub struct HistoryReport {
     pub has_wrong_tree: bool,
     /// Whether the member has set damaged files aside or has lost its log, and no leader has replaced those records yet.
     pub has_damaged_files: bool,
+    /// The voters under which the history was written, if the member list was edited and no leader has continued it since.
+    pub former_voters: Vec<ServerId>,
     /// Whether the member is empty although its archive is not, and has seen no server with data.
     pub awaits_data: bool,
     /// Whether a leader was elected, and has not answered this member on its quorum port. On that leader: whether it has no

@@ -24,6 +24,7 @@
 //! | Module | Responsibility |
 //! |---|---|
 //! | `intake` | [`Intake`]: passes a long line of requests to the replica in portions. |
+//! | `start` | [`Setup`]: builds a replica from recovered data. |
 //! | `node` | [`Replica`]: passes each event to a standalone server or a member. |
 //! | `standalone` | A server without an ensemble. It commits what its own log has synced. |
 //! | `member` | An ensemble member and its roles: looking, leading and following. |
@@ -50,6 +51,7 @@ mod primary;
 mod queries;
 mod session_end;
 mod standalone;
+mod start;
 mod ticks;
 mod transfer;
 
@@ -61,4 +63,5 @@ pub use member::EnsembleOptions;
 pub use memory::{MemoryReport, ceiling, could_hold, quota};
 pub use node::Replica;
 pub use session_end::{NotEnded, SessionEnd};
+pub use start::Setup;
 pub use transfer::{Transfer, TransferRefused};

@@ -76,6 +76,17 @@ pub struct FileStat {
     pub modified: i64,
     /// Tells the file from a copy of it, also after a reboot.
     pub birth: Birth,
+    /// Whether it has a second name, as in a backup that was made with hard links.
+    pub is_linked: bool,
+}
+
+/// When [`Disk::date_after`] acts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dating {
+    /// Only once the clock has reached that second.
+    InTime,
+    /// Now, even if that second is still to come.
+    AtOnce,
 }
 
 /// What a copy of a file cannot keep. A field is zero if it is unknown.
@@ -191,7 +202,7 @@ pub trait Disk: Send {
     }
     /// Describes an open file, which may have lost its name.
     ///
-    /// The defaults of this method, of `stat` and of the next four suit a disk that no other program changes.
+    /// The defaults of this method, of `stat` and of the next five suit a disk that no other program changes.
     fn stat_open(&mut self, file: FileId) -> Result<FileStat, DiskError> {
         let _ = file;
         Ok(FileStat::default())
@@ -200,6 +211,12 @@ pub trait Disk: Send {
     fn is_shared(&mut self, file: FileId) -> bool {
         let _ = file;
         false
+    }
+    /// Gives a file a modification time in a later whole second than `time`, as far as that is permitted. Returns `false`
+    /// if it is too early for that.
+    fn date_after(&mut self, name: &str, time: i64, dating: Dating) -> bool {
+        let _ = (name, time, dating);
+        true
     }
     /// Whether any name may have changed since the last call. It is called for every log write, so it must be cheap.
     fn has_directory_changed(&mut self) -> bool {

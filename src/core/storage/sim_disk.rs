@@ -180,6 +180,7 @@ struct Inode {
     written: usize,
     /// Counts the changes of the contents, in place of a modification time.
     modified: i64,
+    is_linked: bool,
 }
 
 impl Inode {
@@ -417,6 +418,14 @@ impl SimDisk {
         device.names_synced.remove(name);
     }
 
+    /// Gives a file a second name, as `ln` does.
+    pub fn link(&self, name: &str, second: &str) {
+        let mut device = self.device();
+        let inode = device.names[name];
+        device.inodes.get_mut(&inode).expect("a named inode exists").is_linked = true;
+        device.names.insert(second.to_owned(), inode);
+    }
+
     /// Durably gives `name` to a new file with these bytes, as another program would.
     pub fn replace(&self, name: &str, bytes: &[u8]) {
         self.device().add_file(name.to_owned(), Sparse::of(bytes));
@@ -433,7 +442,8 @@ impl Device {
     }
 
     fn stat(&self, inode: u64) -> FileStat {
-        FileStat { identity: (0, inode), modified: self.inodes[&inode].modified, birth: self.birth }
+        let Inode { modified, is_linked, .. } = self.inodes[&inode];
+        FileStat { identity: (0, inode), modified, birth: self.birth, is_linked }
     }
 
     fn used(&self) -> u64 {

@@ -1,23 +1,34 @@
 //! Decides which data a server starts with. The runtime's `datadir` surveys the directory, and performs the steps.
 //!
 //! Some facts are expensive, or mean nothing until an unfinished operation is complete. So a plan may end with a step
-//! that changes or extends the survey. The caller then plans again, until a plan ends with [`Step::Load`].
+//! that changes or extends the survey. The caller then plans again, until a plan ends with [`Step::Serve`].
 
+mod compare;
+mod loaded;
+mod loss;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use thiserror::Error;
 
-use super::apache::import_record::{Decision, FolderSummary, OwnEnd};
+pub use self::compare::{Comparison, Folders};
+pub use self::loaded::{Import, Loaded};
+pub use self::loss::Loss;
 use super::damaged::{PENDING_NAME, is_damaged};
 use super::epochs::{Epochs, is_epoch_file};
+use super::error::StorageError;
 use super::intent::{Intent, Stage};
+pub use super::log::marker::Witness;
 use super::log::segment_sequence;
 use super::snapshot::format::{installed_zxid, snapshot_zxid};
+use crate::ids::ServerId;
+use crate::quorum::Membership;
+use crate::wire::trust::Trust;
 
-/// The empty file beside the snapshots which says that a log must exist, possibly in another folder.
+/// The file beside the snapshots which says that a log must exist. If that is in another folder, it holds a [`Witness`].
 pub const HAS_LOG: &str = "has-log";
 
 /// The file in `version-2` which says that the data is in `zoo-1`. Every Apache release takes it for its newest log file,
@@ -58,6 +69,10 @@ pub struct Survey {
     pub orphaned_markers: Vec<PathBuf>,
     /// `None` until [`Step::FindTrace`].
     pub trace: Option<Trace>,
+    /// The content of [`HAS_LOG`].
+    pub witness: Option<Witness>,
+    /// `None` until [`Step::Load`].
+    pub loaded: Option<Loaded>,
 }
 
 /// What shows that an empty server has lost its data.
@@ -83,47 +98,9 @@ pub enum Apache {
     Found(Box<Comparison>),
 }
 
-/// The result of comparing this server's data folder with Apache's.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Comparison {
-    /// Which folder to use. If this server's own folder was chosen, that choice has already been saved in its `origin`
-    /// file.
-    pub decision: Decision,
-    /// A summary of Apache's data folder: its epochs, its newest snapshot and the end of its log.
-    pub apache: FolderSummary,
-    /// Where the transaction history in this server's own folder ends. `None` if that folder has no data or was not
-    /// read.
-    pub own: Option<OwnEnd>,
-    /// Whether this server has used its own folder since the last import or export.
-    pub is_outdated: bool,
-    /// Whether the [`GUARD`] lies beside Apache's files. They may then be from before the migration, in an old copy.
-    pub is_guarded: bool,
-    /// The name of Apache's newest snapshot, if it is a backup that no log continues.
-    pub lone_file: Option<String>,
-}
-
-impl Comparison {
-    /// Whether this server's folder was in use and is now empty.
-    pub fn has_lost_own(&self) -> bool {
-        self.own.is_none() && (self.is_outdated || self.is_guarded)
-    }
-
-    /// Whether Apache's data replaces this server's, unless the operator has chosen.
-    ///
-    /// # Errors
-    /// If only the operator can choose.
-    pub fn needs_import(&self, role: Role) -> Result<bool, Refusal> {
-        // A member just does not vote until it has caught up. But a restored backup would make it vote, and all
-        // members may have got the same old copy.
-        let is_copy = self.lone_file.is_some() || self.is_guarded;
-        let needs_consent = self.has_lost_own() && (role == Role::Standalone || is_copy);
-        match self.decision {
-            Decision::Own | Decision::OwnInDoubt => Ok(false),
-            Decision::Apache if needs_consent => Err(Refusal::OwnLost),
-            Decision::Apache => Ok(true),
-            Decision::Unknown => Err(Refusal::Diverged(Box::new(self.clone()))),
-            Decision::Backup => Err(Refusal::UnseenBackup(Box::new(self.clone()))),
-        }
+impl From<Option<Comparison>> for Apache {
+    fn from(comparison: Option<Comparison>) -> Self {
+        comparison.map_or(Self::Settled, |it| Self::Found(Box::new(it)))
     }
 }
 
@@ -138,11 +115,20 @@ pub enum Role {
     Member,
 }
 
+impl Role {
+    /// The role of the member `id`.
+    pub fn of(id: ServerId, members: &Membership) -> Self {
+        if members.participants().all(|voter| voter.id == id) { Self::OnlyVoter } else { Self::Member }
+    }
+}
+
 /// What the configuration says.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub struct Policy<'a> {
     /// Who else has the data.
     pub role: Role,
+    /// The members in the configuration files, unless the server is standalone.
+    pub members: Option<&'a Membership>,
     /// `db.autocreate`: whether a member may start without data.
     pub may_start_empty: bool,
     /// Whether the server archives.
@@ -160,7 +146,7 @@ pub enum Step {
     InstallStaged,
     /// Compares Apache's folder with this server's.
     Compare,
-    /// Imports Apache's folder.
+    /// Reads Apache's folder, and imports it if [`Import::judge`] allows that.
     Import,
     /// Finds out whether this server is empty, although there was data.
     FindTrace,
@@ -170,8 +156,16 @@ pub enum Step {
     EndIntent,
     /// Saves that this member has lost its log, so that it helps to elect only a leader that has those writes.
     NoteLostLog,
-    /// Recovers the data, and uses up `initialize`.
+    /// Reads the data ([`Survey::load`]).
     Load(Standing),
+    /// Waits until no leader can rely on the promises that this member has forgotten.
+    OutwaitPromises,
+    /// Sets all records aside, so that this member takes the leader's.
+    SetDamageAside,
+    /// Saves that this member helps to elect only a leader that has the lost writes.
+    NoteLoss(Loss),
+    /// Opens the log, and uses up `initialize`.
+    Serve(Standing),
 }
 
 /// How a member enters its first election.
@@ -199,12 +193,36 @@ pub enum Refusal {
         "this data belongs to a member of an ensemble: standalone writes to it would be lost when the member rejoins"
     )]
     MemberData,
+    /// A quorum of the former voters, whose ids these are, may have writes that this server lacks.
+    #[error(
+        "this server is now the only voter, but its data was written with the voters {}: it may lack writes that they \
+         have acknowledged",
+        crate::text::list(.0.iter().map(|id| id.0))
+    )]
+    FormerVoters(Vec<ServerId>),
     /// The server would start without that data.
     #[error("{}: is a data folder inside the data folder", .0.display())]
     Nested(PathBuf),
     /// The server would start from its newest snapshot or from an empty tree, and so lose writes.
     #[error("the transaction log is missing, although other files show that there was one")]
     LogLost,
+    /// The server would serve an older state.
+    #[error(transparent)]
+    Loss(Loss),
+    /// The server would import an older state, or a wrong one.
+    #[error("version-2 may lack acknowledged writes: {0}")]
+    ImportLoss(String),
+    /// The files are damaged, or the disk has failed.
+    #[error(transparent)]
+    Unreadable(StorageError),
+    /// The files stem from two logs.
+    #[error("the data mixes the files of two copies or servers: {error}")]
+    Mixed {
+        /// Those that are not from the log of `log.marker`.
+        files: Vec<String>,
+        /// What recovery has found.
+        error: StorageError,
+    },
     /// The member could help to elect a leader that lacks acknowledged writes (ZOOKEEPER-2325).
     #[error("is empty, and db.autocreate=false: a server that has lost its data must not vote")]
     Empty,
@@ -293,7 +311,10 @@ impl Survey {
 ///
 /// # Errors
 /// If only the operator can decide.
-pub fn plan(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
+pub fn plan(survey: &Survey, policy: &Policy<'_>) -> Result<Vec<Step>, Refusal> {
+    if let Some(loaded) = &survey.loaded {
+        return loaded::plan(loaded, policy.role, survey.has_initialize);
+    }
     let is_staged = matches!(survey.intent, Some(Intent::Restore(Stage::Staged(_) | Stage::Copied(_))));
     match survey.intent {
         Some(intent @ Intent::Discard { .. }) if policy.role == Role::Standalone => {
@@ -321,11 +342,14 @@ pub fn plan(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
 }
 
 /// The steps of a start with this server's own folder.
-fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
+fn plan_own(survey: &Survey, policy: &Policy<'_>) -> Result<Vec<Step>, Refusal> {
     if policy.role == Role::Standalone && survey.belongs_to_ensemble() {
         return Err(Refusal::MemberData);
     }
     survey.check_not_reset()?;
+    if policy.role == Role::OnlyVoter && !survey.has_initialize {
+        survey.epochs.as_ref().zip(policy.members).map_or(Ok(()), |(saved, members)| check_voters(saved, members))?;
+    }
     let is_log_lost = survey.is_log_lost();
     let standing = if survey.has_initialize {
         // At first, the file only accepts the loss of a log. The member must already wait for a leader with those writes.
@@ -351,4 +375,14 @@ fn plan_own(survey: &Survey, policy: &Policy) -> Result<Vec<Step>, Refusal> {
         Some(Step::Load(standing)),
     ];
     Ok(steps.into_iter().flatten().collect())
+}
+
+/// With other voters, the election would wait for the former ones. The only voter would wait forever.
+fn check_voters(saved: &Epochs, members: &Membership) -> Result<(), Refusal> {
+    let alone = members.participants().map(|voter| voter.id).collect();
+    let complete = if saved.trust == Trust::Complete { &alone } else { &BTreeSet::new() };
+    match saved.voters.replaced_by(members) {
+        Some(former) if !former.are_heard(&alone, complete) => Err(Refusal::FormerVoters(former.ids().collect())),
+        _ => Ok(()),
+    }
 }

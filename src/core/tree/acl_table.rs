@@ -114,6 +114,9 @@ impl Ord for ByList {
 /// The memory of an entry besides its list: the entry itself, a short index, and its places in the tables.
 const ENTRY_BYTES: usize = 160;
 
+/// What a snapshot has beside the list.
+const STORED_BYTES: usize = 16;
+
 /// Entries per copy-on-write chunk.
 const CHUNK: usize = 256;
 type Chunk = Vec<Option<Arc<AclEntry>>>;
@@ -125,11 +128,13 @@ pub(super) struct AclTable {
     chunks: Arc<Vec<Arc<Chunk>>>,
     /// About how much memory the entries take.
     pub(super) bytes: u64,
+    /// About what they take in a snapshot.
+    pub(super) stored_bytes: u64,
 }
 
 impl AclTable {
     pub(super) fn new() -> Self {
-        Self { open: Arc::new(AclEntry::new(AclList::OPEN)), chunks: Arc::default(), bytes: 0 }
+        Self { open: Arc::new(AclEntry::new(AclList::OPEN)), chunks: Arc::default(), bytes: 0, stored_bytes: 0 }
     }
 
     /// # Panics
@@ -163,6 +168,9 @@ impl AclTable {
         let slot = &mut Arc::make_mut(&mut chunks[at / CHUNK])[at % CHUNK];
         let bytes = |entry: Option<&AclEntry>| entry.map_or(0, |entry| entry.bytes() as u64);
         self.bytes = self.bytes + bytes(new.as_deref()) - bytes(slot.as_deref());
+        let stored =
+            |entry: Option<&AclEntry>| entry.map_or(0, |entry| (STORED_BYTES + entry.list.as_bytes().len()) as u64);
+        self.stored_bytes = self.stored_bytes + stored(new.as_deref()) - stored(slot.as_deref());
         std::mem::replace(slot, new)
     }
 }

@@ -117,6 +117,11 @@ impl View {
         self.data_size + self.node_count() as u64 * ZNODE_BYTES + self.acls.bytes
     }
 
+    /// About what the distinct ACLs take in a snapshot, in bytes.
+    pub const fn approximate_acl_size(&self) -> u64 {
+        self.acls.stored_bytes
+    }
+
     /// The number of ephemeral znodes.
     pub fn ephemeral_count(&self) -> usize {
         self.ephemerals

@@ -191,6 +191,8 @@ pub struct Options {
     pub follows_unlisted: bool,
     /// How far the server's damaged files reach. It counts in discovery only for a history that reaches as far.
     pub damaged_through: Zxid,
+    /// The voters under which this server's history was written, if an operator has replaced them since.
+    pub former_voters: Option<crate::quorum::Voters>,
     /// Whether this server supports a key for session passwords, and whether one is in use. The server reports this to
     /// its peers.
     pub key: KeyUse,
@@ -227,6 +229,7 @@ impl Options {
             supporters: BTreeSet::new(),
             follows_unlisted: false,
             damaged_through: Zxid::ZERO,
+            former_voters: None,
             key: KeyUse::Unable,
             has_keeper_writes: false,
             assumes_keeper_writes: false,

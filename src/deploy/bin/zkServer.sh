@@ -119,8 +119,10 @@ stop() {
 restart() {
     local said
     require_data_dir
-    said=$("${server[@]}" --check --allow-unknown-keys -D zoo.backup.store= 2>&1 </dev/null) ||
-        fail "nothing was stopped, because the server would not start again:"$'\n'"$said"
+    if [[ -n $(running_pid || locking_pid) ]]; then
+        said=$("${server[@]}" --check --allow-unknown-keys -D zoo.backup.store= 2>&1 </dev/null) ||
+            fail "nothing was stopped, because the server would not start again:"$'\n'"$said"
+    fi
     stop
     start
 }

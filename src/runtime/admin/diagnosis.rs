@@ -58,6 +58,8 @@ pub enum Cause {
     DamagedFiles,
     /// The member has no data, although it should have some.
     AwaitsData,
+    /// The member list was edited, and the voters that have answered may lack writes of the former ones.
+    EditedList,
     /// The member's tree differs from the leader's.
     WrongTree,
     /// The member was restored, and has met no leader with the same data.

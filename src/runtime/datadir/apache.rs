@@ -1,14 +1,17 @@
-//! Compares this server's data with Apache's folder `version-2`; `storage::apache::import_record` has the rules. No backup that
+//! Compares this server's data with Apache's folder `version-2`; `storage::startup` has the rules. No backup that
 //! an operator puts into that folder is ignored in silence.
+
+use std::fs;
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::apache::folder::{self, ReadError};
-use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, Origin, OwnEnd};
+use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary, OwnEnd};
 use zoo_core::storage::apache::with_file;
+use zoo_core::storage::disk::Disk;
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::snapshot::snapshot_zxid;
-use zoo_core::storage::startup::{Comparison, Refusal};
+use zoo_core::storage::startup::{Comparison, Folders, Refusal};
 use zoo_core::storage::timeline::FileSummary;
 
 use super::error::{Error, cannot_be};
@@ -21,53 +24,27 @@ use crate::os::fs::read_only::ReadOnlyFolder;
 /// The length of `snapshot.` and 16 digits.
 const OWN_NAME_LEN: usize = 25;
 
+/// No snapshot of an empty tree is longer.
+const BLANK_LEN_MAX: u64 = 4096;
+
 impl Locked<'_> {
-    /// Decides whether to use this server's own data folder or Apache's. Returns `None` if Apache's folder has no data.
-    ///
-    /// If `wants_end` is true, the function always reads this server's own folder to find where its history ends
-    /// ([`Comparison::own`]). Otherwise, it reads that history only when the decision requires it.
+    /// Like [`DataDir::compare`], and saves a choice of this server's folder.
+    pub(super) fn compare_and_note(&self, wants_end: bool) -> Result<Option<Comparison>, Error> {
+        let comparison = self.compare(wants_end)?;
+        comparison.iter().filter(|it| it.keeps_own()).try_for_each(|it| self.note_own(it))?;
+        Ok(comparison)
+    }
+
     pub(super) fn compare(&self, wants_end: bool) -> Result<Option<Comparison>, Error> {
-        let dir = self.dir;
-        let Some(apache) = dir.apache_summary()? else { return Ok(None) };
-        let (survey, is_outdated) = (dir.survey()?, dir.layout.beside(USED).exists());
-        let is_guarded = survey.has_guard;
-        // A start has emptied the folder. Unless an export has filled it, these files are new, even if they were imported.
-        let is_refilled = !is_outdated && dir.layout.guarded().iter().any(ApacheFolder::is_marked);
+        self.dir.compare(wants_end, || Ok(self.open_folder()?.disk))
+    }
+
+    /// Saves in `origin` that this server's folder was chosen over Apache's.
+    pub(super) fn note_own(&self, comparison: &Comparison) -> Result<(), Error> {
+        let Some(own) = comparison.own.as_ref().filter(|_| !comparison.is_noted) else { return Ok(()) };
+        let in_doubt = matches!(comparison.decision, Decision::OwnInDoubt);
         let disk = &mut *self.open_folder()?.disk;
-        let origin = import_record::read(disk)?;
-        if origin.is_none() && dir.has_lost_data_dir() {
-            return Ok(None);
-        }
-        let is_noted = origin.is_some_and(|origin| origin.apache == apache);
-        if is_noted && !is_refilled && !wants_end && survey.has_data() {
-            let decision = Decision::Own;
-            return Ok(Some(Comparison { decision, apache, own: None, is_outdated, is_guarded, lone_file: None }));
-        }
-        let (found, time) = dir.read_own(disk)?;
-        let (zxid, time_ms) = (found.log.tail.end.zxid, time.map(|time| time.0));
-        let own =
-            (found.snapshot.is_some() || zxid > Zxid::ZERO).then_some(OwnEnd { zxid, epochs: found.epochs, time_ms });
-        let is_member = dir.recovery.is_member;
-        let is_exported = |origin: &&Origin| own.as_ref().is_some_and(|ours| ours.zxid == origin.own);
-        let known = origin.as_ref().filter(|origin| !is_refilled || is_exported(origin));
-        let has_backup = own.as_ref().is_some_and(|ours| import_record::has_backup(&apache, known, ours, is_outdated));
-        // An import that was cut short and then interrupted has left data that differs from Apache's.
-        let is_interrupted = origin.is_none() && matches!(survey.intent, Some(Intent::Import { .. }));
-        // Even a log without later transactions ends the wait for it.
-        let is_log_back = origin.zip(own.as_ref()).is_some_and(|(origin, ours)| {
-            let has_waited = ours.epochs.has_damaged_files() && ours.zxid == origin.own;
-            has_waited && origin.apache.log_end.is_none() && apache.log_end.is_some()
-        });
-        let decision = match import_record::decide(&apache, origin.as_ref(), own.as_ref(), is_member) {
-            decision if is_interrupted && (has_backup || decision == Decision::Unknown) => Decision::Apache,
-            Decision::Own | Decision::OwnInDoubt if has_backup => Decision::Backup,
-            Decision::Own if is_log_back => Decision::Apache,
-            decision => decision,
-        };
-        if let (Some(own), Decision::Own | Decision::OwnInDoubt, false) = (&own, decision, is_noted) {
-            import_record::keep_own(disk, apache, own, is_member, decision == Decision::OwnInDoubt)?;
-        }
-        Ok(Some(Comparison { decision, apache, own, is_outdated, is_guarded, lone_file: dir.lone_file(&apache) }))
+        Ok(import_record::keep_own(disk, comparison.apache, own, self.dir.recovery.is_member, in_doubt)?)
     }
 
     /// Checks that the next start would use this server's own data.
@@ -75,7 +52,7 @@ impl Locked<'_> {
     /// # Errors
     /// If it would not, or if either folder cannot be read.
     pub fn check_own_is_newest(&self) -> Result<(), Error> {
-        self.compare(false)?.map_or(Ok(()), |comparison| match comparison.decision {
+        self.compare_and_note(false)?.map_or(Ok(()), |comparison| match comparison.decision {
             Decision::Own | Decision::OwnInDoubt => Ok(()),
             Decision::Apache | Decision::Unknown => Err(Error::ApacheIsNewer(comparison.apache.last())),
             Decision::Backup => Err(Refusal::UnseenBackup(Box::new(comparison)).into()),
@@ -95,10 +72,54 @@ impl DataDir {
         if self.apache_summary()?.is_none() { Ok(()) } else { self.lock()?.check_own_is_newest() }
     }
 
-    /// Whether an imported member has kept only `dataLogDir`. Apache's logs there are older than its own.
-    fn has_lost_data_dir(&self) -> bool {
-        let has_own_log = || names(&self.layout.log).is_ok_and(|all| all.iter().any(|name| name.starts_with("log.")));
-        self.recovery.is_member && !self.layout.apache()[0].exists() && has_own_log()
+    /// Gathers the facts for [`Folders::compare`]. Returns `None` if Apache's folder has no data that counts. `open` gives
+    /// access to this server's files, which stay unchanged.
+    pub(super) fn compare(
+        &self,
+        wants_end: bool,
+        open: impl FnOnce() -> Result<Box<dyn Disk>, Error>,
+    ) -> Result<Option<Comparison>, Error> {
+        let Some(apache) = self.apache_summary()? else { return Ok(None) };
+        let survey = self.survey()?;
+        if (survey.has_data() || survey.has_guard) && survey.intent.is_none() && self.is_apache_blank() {
+            return Ok(None);
+        }
+        let disk = &mut *open()?;
+        let has_log = survey.log_files.iter().any(|name| name.starts_with("log."));
+        let folders = Folders {
+            apache,
+            origin: import_record::read(disk)?,
+            lone_file: self.lone_file(&apache),
+            has_data: survey.has_data(),
+            is_outdated: self.layout.beside(USED).exists(),
+            is_guarded: survey.has_guard,
+            is_marked: self.layout.guarded().iter().any(ApacheFolder::is_marked),
+            is_importing: matches!(survey.intent, Some(Intent::Import { .. })),
+            has_only_logs: has_log && !self.layout.apache()[0].exists(),
+            is_member: self.recovery.is_member,
+        };
+        let read_own = || {
+            let (found, time) = self.read_own(disk)?;
+            let end = OwnEnd { zxid: found.log.tail.end.zxid, epochs: found.epochs, time_ms: time.map(|time| time.0) };
+            Ok((found.snapshot.is_some() || end.zxid > Zxid::ZERO).then_some(end))
+        };
+        folders.compare(wants_end, read_own)
+    }
+
+    /// Whether Apache's folder has only an empty `snapshot.0`, which no import has read. Scripts for upgrades put that file
+    /// into each folder without a snapshot (ZOOKEEPER-3056). It is nobody's backup.
+    pub(super) fn is_apache_blank(&self) -> bool {
+        let [mut snapshots, mut logs] = self.apache_folders();
+        let Ok([(Zxid::ZERO, name)]) = <[_; 1]>::try_from(folder::snapshots(&mut snapshots).unwrap_or_default()) else {
+            return false;
+        };
+        let len = fs::metadata(self.layout.apache()[0].join(&name)).map_or(u64::MAX, |file| file.len());
+        let mut is_empty_tree =
+            || with_file(&mut snapshots, &name, |file| FileSummary::read(file)).is_ok_and(|it| it.zxid <= Zxid::ZERO);
+        (len == 0 || len <= BLANK_LEN_MAX && is_empty_tree())
+            && folder::logs(&mut logs).is_ok_and(|names| names.is_empty())
+            && folder::epochs(&mut snapshots) == Ok((None, None))
+            && !self.layout.beside(USED).exists()
     }
 
     pub(super) fn apache_folders(&self) -> [ReadOnlyFolder; 2] {
@@ -129,7 +150,7 @@ impl DataDir {
     /// says. An import would take the name for the zxid, and so give out old zxids again.
     ///
     /// A member of Apache's can leave such a file, but also has its epochs. Its own `snapshot.0` holds an empty tree.
-    fn lone_file(&self, apache: &FolderSummary) -> Option<String> {
+    pub(super) fn lone_file(&self, apache: &FolderSummary) -> Option<String> {
         if apache.log_end.is_some() || apache.snapshot > Zxid::ZERO && apache.current.is_some() {
             return None;
         }
@@ -141,7 +162,7 @@ impl DataDir {
     /// Call this when a start has chosen this server's folder over Apache's.
     pub(super) fn keep_using_own(&self, decision: Decision) {
         self.mark_used();
-        if decision != Decision::OwnInDoubt {
+        if !matches!(decision, Decision::OwnInDoubt) {
             return;
         }
         tracing::warn!(

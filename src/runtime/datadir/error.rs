@@ -19,7 +19,7 @@ use crate::os::fs::disk::OpenError;
 pub enum Error {
     /// Only the operator can decide which data is right.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(Refusal),
     /// The data folder cannot be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
@@ -84,6 +84,12 @@ pub enum Error {
     /// The disk is full. The old state is unchanged.
     #[error(transparent)]
     NoSpace(DiskError),
+}
+
+impl From<Refusal> for Error {
+    fn from(refusal: Refusal) -> Self {
+        if let Refusal::Unreadable(error) = refusal { Self::Storage(error) } else { Self::Refused(refusal) }
+    }
 }
 
 /// Makes an [`Error::File`] of a system's error.

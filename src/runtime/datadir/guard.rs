@@ -73,17 +73,21 @@ impl Layout {
 
     /// Fails if Apache's server still writes its log. One that has just been killed gets a moment to end.
     pub(super) fn check_apache_is_stopped(&self) -> Result<(), Error> {
-        let [_, folder] = self.apache();
-        let newest = folder::logs(&mut ReadOnlyFolder::optional(&folder)).unwrap_or_default().pop();
-        let Some(log) = newest.filter(|_| !self.is_flat()).map(|(_, name)| folder.join(name)) else { return Ok(()) };
         let deadline = clock::now() + EXIT_TIME_MAX;
-        while has_writer(&log) {
+        while let Some(log) = self.running_apache() {
             if clock::now() >= deadline {
                 return Err(Error::ApacheRuns(log));
             }
             thread::sleep(EXIT_TIME_MAX / 100);
         }
         Ok(())
+    }
+
+    /// The log file to which Apache's server writes, if it runs.
+    pub(super) fn running_apache(&self) -> Option<PathBuf> {
+        let [_, folder] = self.apache();
+        let (_, newest) = folder::logs(&mut ReadOnlyFolder::optional(&folder)).ok()?.pop()?;
+        Some(folder.join(newest)).filter(|log| !self.is_flat() && has_writer(log))
     }
 
     /// Removes the markers, and then the guards.

@@ -8,11 +8,11 @@ use zoo_core::storage::apache::import_record::{self, Decision, FolderSummary};
 use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::intent::{Intent, Promise, Stage};
 use zoo_core::storage::recovery;
-use zoo_core::storage::startup::{Comparison, Refusal};
+use zoo_core::storage::startup::{self, Comparison, Refusal};
 use zoo_core::wire::trust::Trust;
 
 use super::error::Error;
-use super::layout::{APACHE_FOLDER, restrict_like};
+use super::layout::{APACHE_FOLDER, INITIALIZE, restrict_like};
 use super::load::{pacer, progress_log};
 use super::lock::{DataDir, Locked};
 use super::record;
@@ -43,6 +43,8 @@ pub enum Imported {
 pub struct Reading {
     /// The state, and the problems of the files.
     pub found: Found,
+    /// Whether a start would import it, and how complete it is.
+    pub verdict: Result<startup::Import, Refusal>,
     /// The epochs, if this server is a member.
     epochs: Option<Epochs>,
 }
@@ -50,7 +52,7 @@ pub struct Reading {
 impl Reading {
     /// One line for the operator.
     pub fn text(&self) -> String {
-        let Self { found, epochs } = self;
+        let Self { found, epochs, .. } = self;
         let view = found.tree.view();
         let snapshot = found.snapshot.as_ref().map_or("no snapshot", |(_, name)| name);
         let digest = if found.digest_mismatches.0 > 0 { "; the digest DIFFERS" } else { "" };
@@ -88,8 +90,9 @@ impl DataDir {
         if locked.finish_backup()? && preferred != Some(Preferred::Own) {
             return Ok(Imported::Apache);
         }
-        let comparison = locked.compare(preferred.is_some() || cut_at.is_some())?.ok_or(Error::NoApacheData)?;
-        let is_own = matches!(comparison.decision, Decision::Own | Decision::OwnInDoubt);
+        let comparison =
+            locked.compare_and_note(preferred.is_some() || cut_at.is_some())?.ok_or(Error::NoApacheData)?;
+        let is_own = comparison.keeps_own();
         let last = comparison.own.as_ref().map(|end| end.zxid);
         // Restoring the same backup again would begin another timeline.
         let is_restored =
@@ -98,7 +101,7 @@ impl DataDir {
             (Some(Preferred::Own), None) => return Err(Error::NoData),
             (Some(Preferred::Own), Some(own)) if !is_own => {
                 let is_member = self.recovery.is_member;
-                let in_doubt = is_member && comparison.decision != Decision::Backup;
+                let in_doubt = is_member && !matches!(comparison.decision, Decision::Backup);
                 record::end(&self.layout)?;
                 import_record::keep_own(&mut *locked.open_folder()?.disk, comparison.apache, own, is_member, in_doubt)?;
                 self.mark_used();
@@ -129,13 +132,15 @@ impl DataDir {
     /// Reads Apache's data. If this server is an ensemble member, it also reads the epochs. A member tolerates a corrupted
     /// or missing record: it stops reading there, and later gets the remaining transactions from the leader.
     ///
-    /// A member that lacks the whole log folder imports its snapshot, and needs a leader that has later writes. If all
-    /// members lack that folder, they wait until the operator mounts it, or creates `initialize`.
-    fn read_apache(&self, apache: &FolderSummary, cut_at: Option<Zxid>) -> Result<Reading, Error> {
-        let ([_, log_folder], is_member) = (self.layout.apache(), self.recovery.is_member);
+    /// Such a member helps to elect only a leader that has those transactions. If all members lack them, they wait until
+    /// the operator brings them back, or creates `initialize`.
+    pub(super) fn read_apache(&self, apache: &FolderSummary, cut_at: Option<Zxid>) -> Result<Reading, Error> {
+        let [folder, log_folder] = self.layout.apache();
+        let is_member = self.recovery.is_member;
         // Apache creates its log folder at its first start. If that folder is missing, its volume is probably not mounted.
         let is_mounted = log_folder.exists();
-        if !is_mounted && !is_member {
+        let is_accepted = cut_at.is_some() || self.layout.beside(INITIALIZE).exists();
+        if !is_mounted && !is_member && !is_accepted && !self.is_single_backup(apache) {
             return Err(Error::NoApacheLog);
         }
         let damage = cut_at.map_or(if is_member { Damage::StopBefore } else { Damage::Refuse }, Damage::CutAt);
@@ -143,16 +148,43 @@ impl DataDir {
         let [mut snapshots, mut logs] = self.apache_folders();
         let mut found =
             folder::read(&mut snapshots, &mut logs, &how, &mut progress_log())?.ok_or(Error::NoApacheData)?;
-        if !is_mounted && found.loss_warnings.is_empty() {
+        if self.is_single_backup(apache) || folder == log_folder && self.is_apache_blank() {
+            // No log has ever continued that file.
+            found.loss_warnings.clear();
+        } else if !is_mounted && found.loss_warnings.is_empty() {
             found.loss_warnings.push(format!("{} does not exist. Is dataLogDir mounted?", log_folder.display()));
         }
         log_findings(&found);
-        let (last, is_complete) = (found.tree.view().zxid(), found.loss_warnings.is_empty() && found.dropped == 0);
+        let verdict = startup::Import::judge(&found, self.role, is_accepted);
+        let last = found.tree.view().zxid();
         let epochs = is_member.then(|| epochs_of(apache, last)).transpose().map_err(ReadError::Storage)?;
-        let epochs = epochs.map(|epochs| if is_complete { epochs } else { epochs.after_loss(last) });
-        // As after the loss of our own log, members that all lack it must not elect a leader.
-        let damaged_through = if is_mounted { Zxid::ZERO } else { Zxid(last.0.saturating_add(1)) };
-        Ok(Reading { found, epochs: epochs.map(|epochs| Epochs { damaged_through, ..epochs }) })
+        let epochs = epochs.map(|epochs| match verdict {
+            Ok(startup::Import::Whole) => epochs,
+            Ok(startup::Import::Accepted) => epochs.after_loss(last),
+            Ok(startup::Import::Lacking(_)) | Err(_) => {
+                Epochs { damaged_through: apache.last().max(Zxid(last.0.saturating_add(1))), ..epochs.after_loss(last) }
+            }
+        });
+        Ok(Reading { found, verdict, epochs })
+    }
+
+    /// Whether Apache's folder has nothing but a backup. Beside other snapshots, such a file is the newest one of a server
+    /// whose log is missing.
+    pub(super) fn is_single_backup(&self, apache: &FolderSummary) -> bool {
+        let [mut snapshots, _] = self.apache_folders();
+        folder::snapshots(&mut snapshots).is_ok_and(|names| names.len() == 1) && self.lone_file(apache).is_some()
+    }
+
+    /// Checks that the newest of Apache's snapshots may be restored, although no log continues it.
+    pub(super) fn check_backup(&self, apache: &FolderSummary, cut_at: Option<Zxid>) -> Result<(), Error> {
+        if self.is_single_backup(apache) {
+            return Ok(());
+        }
+        match self.read_apache(apache, cut_at)?.verdict? {
+            // A restore would make the member vote.
+            startup::Import::Lacking(problem) => Err(Refusal::ImportLoss(problem).into()),
+            startup::Import::Whole | startup::Import::Accepted => Ok(()),
+        }
     }
 
     /// Makes this server's folders as private as Apache's.
@@ -176,11 +208,13 @@ impl Locked<'_> {
     pub(super) fn import_data(&mut self, comparison: &Comparison, cut_at: Option<Zxid>) -> Result<(), Error> {
         let (dir, apache) = (self.dir, comparison.apache);
         if let Some(file) = &comparison.lone_file {
+            dir.check_backup(&apache, cut_at)?;
             dir.restrict_access();
             return self.restore_backup(file);
         }
         tracing::info!(target: "import", zxid = %apache.last(), "importing Apache's data folder {APACHE_FOLDER}");
         let mut reading = dir.read_apache(&apache, cut_at)?;
+        reading.verdict.clone()?;
         let mut promise = match dir.intent()? {
             Some(Intent::Import { promise, .. }) => promise,
             _ => Promise::default(),

@@ -58,6 +58,11 @@ impl Layout {
         self.parents()[0].join(name)
     }
 
+    /// Whether the log has a folder of its own.
+    pub(super) fn is_split(&self) -> bool {
+        self.snapshots != self.log && !crate::os::fs::disk::is_same(&self.snapshots, &self.log)
+    }
+
     /// Whether the files are directly in the directory, which therefore cannot be set aside.
     pub(super) fn is_flat(&self) -> bool {
         !self.snapshots.ends_with(FOLDER)

@@ -1,24 +1,19 @@
 //! Recovers or repairs a server's data.
 
-use std::thread;
 use std::time::Duration;
 
-use bytes::Bytes;
-use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::replica::ceiling;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::engine::LogCore;
-use zoo_core::storage::epochs::Epochs;
 use zoo_core::storage::recovery::{self, Progress};
-use zoo_core::storage::salvage::{self, Remedy, RepairError, RepairOptions, Repaired, Source};
-use zoo_core::storage::snapshot::Growth;
-use zoo_core::storage::startup::{Role, Standing};
+use zoo_core::storage::salvage::{self, RepairError, RepairOptions, Repaired, Source};
+use zoo_core::storage::startup::{Standing, Survey};
 use zoo_core::time::WallTime;
-use zoo_core::tree::Tree;
 use zoo_core::wire::txn::TxnRecord;
 
 use super::error::Error;
+use super::has_log_file;
 use super::lock::{DataDir, Folder};
 use crate::os::process::memory::Memory;
 use crate::os::{clock, process};
@@ -26,34 +21,49 @@ use crate::os::{clock, process};
 /// Interval of progress messages.
 const PROGRESS_AFTER: Duration = Duration::from_secs(1);
 
-/// The state recovered from the folder.
-pub(crate) struct Recovered {
-    pub(crate) tree: Tree,
-    pub(crate) sessions: Vec<(SessionId, i32)>,
-    pub(crate) core: LogCore,
-    pub(crate) epochs: Epochs,
-    pub(crate) history: Vec<(Zxid, Bytes)>,
-    /// Transactions replayed from the log.
-    pub(crate) transactions: u64,
-    /// Size of the loaded snapshot in bytes.
-    pub(crate) snapshot_len: u64,
-    /// Whether that snapshot is fuzzy.
-    pub(crate) is_fuzzy: bool,
-    /// The log after that snapshot.
-    pub(crate) replayed: Growth,
-    /// The zxid of that snapshot, or zero without one.
-    pub(crate) snapshot: Zxid,
-    /// The time of the whole recovery.
+/// How long a recovery has taken.
+#[derive(Clone, Copy)]
+pub(crate) struct Timing {
     pub(crate) took: Duration,
-    /// `snapshot_took` is the time spent reading the snapshot. `log_took` is the time spent on the rest of the
-    /// recovery.
+    /// The part until the snapshot was read.
     pub(crate) snapshot_took: Duration,
+    /// The part from then until the log was replayed.
     pub(crate) log_took: Duration,
 }
 
 impl DataDir {
-    /// Recovers the stored state and opens the log for writing.
-    pub(super) fn recover(&self, folder: &mut Folder, standing: Standing) -> Result<Recovered, StorageError> {
+    /// Performs [`Step::Load`](zoo_core::storage::startup::Step::Load), and logs its progress.
+    pub(super) fn load(
+        &self,
+        disk: &mut dyn Disk,
+        survey: &mut Survey,
+        standing: Standing,
+    ) -> Result<Option<(recovery::Recovered, Timing)>, Error> {
+        let start = clock::now();
+        let mut progress_log = progress_log();
+        let mut snapshot_read = start;
+        let recovered = survey.load(disk, standing, &self.recovery, &mut |progress| {
+            if matches!(progress, Progress::Snapshot { .. }) {
+                snapshot_read = clock::now();
+            }
+            progress_log(progress);
+        })?;
+        let end = clock::now();
+        let timing = Timing {
+            took: end.since(start),
+            snapshot_took: snapshot_read.since(start),
+            log_took: end.since(snapshot_read),
+        };
+        Ok(recovered.map(|recovered| (recovered, timing)))
+    }
+
+    /// Says what was loaded, and opens the log for writing.
+    pub(super) fn open_log(
+        &self,
+        folder: &mut Folder,
+        recovered: &recovery::Recovered,
+        took: Duration,
+    ) -> Result<LogCore, StorageError> {
         if folder.refuses_direct {
             tracing::warn!(
                 target: "storage",
@@ -61,78 +71,16 @@ impl DataDir {
                 "the file system refuses O_DIRECT, using the page cache; writes are equally durable but slower"
             );
         }
-        let start = clock::now();
-        let mut progress_log = progress_log();
-        let mut snapshot_read = start;
-        let mut recover = |disk: &mut dyn Disk| {
-            recovery::recover(disk, &self.recovery, &mut |progress| {
-                if matches!(progress, Progress::Snapshot { .. }) {
-                    snapshot_read = clock::now();
-                }
-                progress_log(progress);
-            })
-        };
-        let disk = &mut *folder.disk;
-        let recovered =
-            recover(disk).or_else(|error| self.set_damage_aside(disk, standing, error).and_then(|()| recover(disk)))?;
-        let (snapshot_took, log_took) = (snapshot_read.since(start), clock::now().since(snapshot_read));
-        log_findings(&recovered);
+        log_findings(recovered);
         tracing::info!(
             target: "storage",
             zxid = %recovered.tree.view().zxid(),
             znodes = recovered.tree.view().node_count(),
             sessions = recovered.sessions.len(),
-            took_ms = clock::now().since(start).as_millis() as u64,
+            took_ms = took.as_millis() as u64,
             "loaded znodes and sessions from disk"
         );
-        let core = LogCore::open(&mut *folder.disk, self.log.clone(), &recovered.log, self.log_id)?;
-        Ok(Recovered {
-            tree: recovered.tree,
-            sessions: recovered.sessions.into_iter().collect(),
-            core,
-            epochs: recovered.epochs,
-            history: recovered.history,
-            transactions: recovered.transactions,
-            snapshot_len: recovered.snapshot_len,
-            is_fuzzy: recovered.is_fuzzy,
-            replayed: Growth { records: recovered.transactions, bytes: recovered.transaction_bytes },
-            snapshot: recovered.snapshot.unwrap_or_default(),
-            took: clock::now().since(start),
-            snapshot_took,
-            log_took,
-        })
-    }
-
-    /// Lets a member start although recovery has failed with `error`. Returns that error if the operator must decide.
-    fn set_damage_aside(
-        &self,
-        disk: &mut dyn Disk,
-        standing: Standing,
-        error: StorageError,
-    ) -> Result<(), StorageError> {
-        // With `initialize`, the operator has vouched for this data, and the member would vote without it.
-        if self.role != Role::Member || standing == Standing::Vouched {
-            return Err(error);
-        }
-        match salvage::remedy(disk, &error)? {
-            Remedy::AskOperator => return Err(error),
-            Remedy::SetAside => {}
-            Remedy::WaitAndSetAside => {
-                let wait = self.time_to_forget_promises;
-                tracing::error!(
-                    target: "storage",
-                    %error, seconds = wait.as_secs(),
-                    "both epoch files are damaged; this member waits until no leader can rely on its promises"
-                );
-                thread::sleep(wait);
-            }
-        }
-        tracing::error!(
-            target: "storage",
-            %error, folder = %self.layout.log.display(),
-            "data files are damaged; this member keeps them as *.damaged, and takes the leader's state. Check the disk"
-        );
-        salvage::set_aside(disk, true)
+        LogCore::open(&mut *folder.disk, self.log.clone(), &recovered.log, self.log_id)
     }
 
     /// Recovers the state without changing a file. Also returns the time of the last transaction, if the log has one.
@@ -155,7 +103,11 @@ impl DataDir {
         let disk = &mut *self.lock_data(|_| false)?.open_folder()?.disk;
         let log_ids = [process::random(), process::random()];
         let how = RepairOptions { recovery: self.recovery.clone(), log: self.log.clone(), accepts_loss, log_ids };
-        Ok(salvage::repair(disk, sources, &how, &mut progress_log()))
+        let repaired = salvage::repair(disk, sources, &how, &mut progress_log());
+        if matches!(repaired, Ok(Some(_))) {
+            has_log_file::forget(&self.layout);
+        }
+        Ok(repaired)
     }
 }
 

@@ -5,14 +5,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use zoo_core::quorum::Membership;
 use zoo_core::storage::archive::Store;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::intent::Intent;
-use zoo_core::storage::startup::{Refusal, Role, Survey};
+use zoo_core::storage::startup::{Policy, Refusal, Role, Survey};
 use zoo_core::storage::timeline::Limits;
 use zoo_core::storage::{engine, later, recovery, salvage};
 
 use super::error::{Error, cannot_be};
+use super::has_log_file;
 use super::layout::{APACHE_FOLDER, FOLDER, INITIALIZE, Layout, USED, free_name, has_data, names, restrict_like};
 use super::record;
 use crate::os::executor::inbox::Doorbell;
@@ -46,6 +48,7 @@ pub struct DataDir {
     pub layout: Layout,
     /// Who else has the data.
     pub role: Role,
+    pub(crate) members: Option<Arc<Membership>>,
     /// The limits that the server sets for its clients.
     pub limits: Limits,
     pub(crate) rules: Rules,
@@ -80,6 +83,16 @@ impl DataDir {
     /// # Errors
     /// If another process uses them, they cannot be created, or a later release has written their files.
     pub fn lock(&self) -> Result<Locked<'_>, Error> {
+        self.check_may_create()?;
+        // Otherwise the reads below could hang on the same disk, without a message.
+        self.layout.own().into_iter().for_each(FolderLock::wait_for_orphaned_writes);
+        self.refuse_later()?;
+        let mut locked = Locked { dir: self, locks: Vec::new() };
+        locked.lock_folders()?;
+        Ok(locked)
+    }
+
+    pub(super) fn check_may_create(&self) -> Result<(), Error> {
         for (_, apache) in self.layout.own().into_iter().zip(self.layout.apache()).filter(|(own, _)| !own.is_dir()) {
             if !self.rules.creates_folders && !apache.is_dir() {
                 return Err(Error::NoFolder(apache));
@@ -87,12 +100,16 @@ impl DataDir {
                 return Err(Error::BesideVolume(apache));
             }
         }
-        // Otherwise the reads below could hang on the same disk, without a message.
-        self.layout.own().into_iter().for_each(FolderLock::wait_for_orphaned_writes);
-        self.refuse_later()?;
-        let mut locked = Locked { dir: self, locks: Vec::new() };
-        locked.lock_folders()?;
-        Ok(locked)
+        Ok(())
+    }
+
+    pub(super) fn policy(&self) -> Policy<'_> {
+        Policy {
+            role: self.role,
+            members: self.members.as_deref(),
+            may_start_empty: self.rules.may_start_empty,
+            has_archive: self.archive.is_some(),
+        }
     }
 
     /// Changes nothing, and needs no lock.
@@ -166,6 +183,8 @@ impl DataDir {
         let nested = layout.own().into_iter().zip([&snapshot_files, &log_files]).find_map(|(folder, names)| {
             names.iter().filter(|name| name.starts_with(FOLDER)).map(|name| folder.join(name)).find(|it| it.is_dir())
         });
+        // Files in their place are a backup, or Apache has run again. The comparison judges those.
+        let is_refilled = layout.has_apache_files() && !self.is_apache_blank();
         Ok(Survey {
             nested: nested.filter(|_| !layout.is_flat()),
             intent: self.intent()?,
@@ -173,8 +192,8 @@ impl DataDir {
             // Recovery reports epochs that cannot be read.
             epochs: salvage::saved_epochs(&mut ReadOnlyFolder::new(&layout.snapshots)).ok().flatten(),
             has_guard: layout.has_guard(),
-            // Files in their place are a backup, or Apache has run again. The comparison judges those.
-            orphaned_markers: if layout.has_apache_files() { Vec::new() } else { layout.orphaned_markers() },
+            witness: has_log_file::read(layout),
+            orphaned_markers: if is_refilled { Vec::new() } else { layout.orphaned_markers() },
             snapshot_files,
             log_files,
             ..Survey::default()

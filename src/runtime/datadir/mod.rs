@@ -9,6 +9,7 @@
 //! | `record` | reads and writes the record of an unfinished operation |
 //! | `lock` | the settings, the lock, and setting a folder aside |
 //! | `start` | performs the plan of a start |
+//! | `rehearsal` | follows that plan without changing anything, for `run --check` |
 //! | `load` | recovers or repairs the data |
 //! | `discard` | empties a member |
 //! | `apache`, `import`, `export` | compares with Apache's folder, imports it and fills it |
@@ -33,6 +34,7 @@ mod layout;
 mod load;
 mod lock;
 mod record;
+mod rehearsal;
 mod start;
 mod timeline;
 mod upkeep;
@@ -41,9 +43,10 @@ mod upload;
 pub use error::Error;
 pub use import::{Imported, Preferred, Reading};
 pub use layout::{APACHE_FOLDER, FOLDER, INITIALIZE, Layout, folder, has_data};
-pub(crate) use load::{Recovered, progress_log};
+pub(crate) use load::{Timing, progress_log};
 pub(crate) use lock::Folder;
 pub use lock::{DataDir, Locked, Rules};
+pub use rehearsal::Rehearsal;
 pub(crate) use start::Opened;
 pub use timeline::{Contents, RecoverRequest, Stopped};
 pub(crate) use upkeep::Upkeep;

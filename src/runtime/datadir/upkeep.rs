@@ -4,6 +4,7 @@ use std::io::ErrorKind;
 use std::time::Duration;
 
 use zoo_core::ids::Zxid;
+use zoo_core::storage::engine::LogCore;
 use zoo_core::time::Instant;
 
 use super::error::Error;
@@ -42,8 +43,13 @@ impl Upkeep {
     ///
     /// # Errors
     /// If Apache's outdated files would stay usable. A full disk is no error, because the server must still serve reads.
-    pub(super) fn begin(layout: &Layout, last: Option<Zxid>, inquiry: Option<Inquiry>) -> Result<Self, Error> {
-        let (has_log_file, folders) = (HasLogFile::new(&layout.snapshots), layout.guarded());
+    pub(super) fn begin(
+        layout: &Layout,
+        has_log_file: HasLogFile,
+        last: Option<Zxid>,
+        inquiry: Option<Inquiry>,
+    ) -> Result<Self, Error> {
+        let folders = layout.guarded();
         let mut upkeep = Self { has_log_file, folders, guards: Guards::Unneeded, next_touch: clock::now(), inquiry };
         let Some(last) = last else {
             // The first write tries again, and reports a failure.
@@ -116,9 +122,14 @@ impl Upkeep {
         }
     }
 
+    /// Call this when the log has closed cleanly.
+    pub(crate) fn on_closed(&mut self, log: &LogCore) {
+        self.has_log_file.on_closed(log);
+    }
+
     /// Puts lost files back. Returns whether the next start would be refused.
-    pub(crate) fn on_tick(&mut self, last: Zxid) -> bool {
-        self.has_log_file.on_tick();
+    pub(crate) fn on_tick(&mut self, log: &LogCore) -> bool {
+        self.has_log_file.on_tick(log);
         if self.guards == Guards::Unneeded {
             return false;
         }
@@ -126,7 +137,7 @@ impl Upkeep {
         let markers: Vec<_> = markers.map(|marker| marker.display().to_string()).collect();
         if markers.is_empty() {
             if self.guards != Guards::Written || !self.folders.iter().all(ApacheFolder::is_marked) {
-                self.note(self.write_guards(last));
+                self.note(self.write_guards(log.durable()));
             }
         } else if std::mem::replace(&mut self.guards, Guards::Removed) != Guards::Removed {
             tracing::error!(

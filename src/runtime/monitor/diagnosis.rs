@@ -45,6 +45,10 @@ const START_OR_RESTORE: &str = "If a voter with data is down, start it. If none 
     discard ZOO_CFG` and `zoo-server backup restore` on each. To begin with an empty tree instead, create the file \
     `initialize` in the dataDir of each member, and restart them.";
 
+const START_OR_RECOVER: &str = "Start the listed members that are down. If too few of the former voters are listed, put the \
+    old list back, and change it with `reconfig` or one voter at a time. If those voters are lost for good, see \
+    `zoo-server recover --help`, which can lose writes.";
+
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
     votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \
     Only if a quorum is lost for good, see `zoo-server recover --help`, which can lose writes.";
@@ -82,6 +86,13 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
             Cause::AwaitsData,
             "has no data, but its archive may have or its zoo-1 is lost, so it needs a leader with data".to_owned(),
         ),
+        _ if !history.former_voters.is_empty() => {
+            let former = servers(&history.former_voters);
+            (
+                Cause::EditedList,
+                format!("has an edited member list, and a leader must hear from at least half of {former}"),
+            )
+        }
         _ if history.has_wrong_tree => {
             (Cause::WrongTree, "has a tree that differs from the leader's, and needs a snapshot".to_owned())
         }
@@ -115,6 +126,7 @@ fn explain(history: &HistoryReport, leader: Option<ServerId>, waits_for: &[Serve
         Cause::Declined => (Decision, CHOOSE_A_SIDE),
         Cause::DamagedFiles => (Decision, START_OR_REPAIR),
         Cause::AwaitsData => (Decision, START_OR_RESTORE),
+        Cause::EditedList => (Decision, START_OR_RECOVER),
         Cause::WrongTree => (Decision, AWAIT_SNAPSHOT),
         Cause::Restored => (Decision, RESTORE_OR_UNDO),
     };

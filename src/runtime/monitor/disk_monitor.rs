@@ -51,6 +51,8 @@ pub struct DiskActivity {
     stalls: [AtomicU64; STALLS],
     /// Whether a file is missing without which the next start would fail.
     is_start_blocked: AtomicBool,
+    /// Whether a folder is on a file system that has almost no inodes left.
+    pub(crate) lacks_inodes: AtomicBool,
     /// The file system that is closest to being full.
     space: Mutex<Option<Space>>,
     /// The state of the scrub, and when it was published.

@@ -202,6 +202,7 @@ impl HealthMonitor {
         let applies = |warning: &Warning| match warning {
             Warning::DiskFull => condition.is_disk_full && health.state != State::DiskFull,
             Warning::DiskLow => !condition.is_disk_full && health.disk.is_some_and(|space| space.is_low()),
+            Warning::InodesLow => self.disk.lacks_inodes.load(Ordering::Relaxed),
             Warning::DiskSlow => self.disk.is_slow(now),
             Warning::MemoryLow => condition.is_memory_low && health.state != State::MemoryFull,
             Warning::TreeDiffered => ensemble.is_some_and(|ensemble| ensemble.digest_mismatches > 0),

@@ -138,7 +138,7 @@ fn take(
         LogCommand::Core(Command::Tick) => {
             core.handle(Command::Tick);
             reporter.meet_archiver(core);
-            let is_reset = reporter.upkeep.on_tick(core.durable());
+            let is_reset = reporter.upkeep.on_tick(core);
             let lacks_files = config_store.is_some_and(|store| !store.restore_lost());
             reporter.activity.set_start_blocked(is_reset || lacks_files);
             if reporter.upkeep.may_begin_empty() {
@@ -226,7 +226,10 @@ impl Reporter<'_> {
                     return ControlFlow::Break(Interruption::Truncated(through));
                 }
                 Report::Failed(error) => return ControlFlow::Break(Interruption::Ended(failed(error))),
-                Report::Closed => return ControlFlow::Break(Interruption::Ended(Ended::Closed)),
+                Report::Closed => {
+                    self.upkeep.on_closed(core);
+                    return ControlFlow::Break(Interruption::Ended(Ended::Closed));
+                }
                 Report::Purged { .. } | Report::GivingUp { .. } => continue,
                 Report::Files(FileEvent::Lost { ref files }) => {
                     self.activity.counters.add(Counter::LostFiles, files.len() as u64);

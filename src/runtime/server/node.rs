@@ -11,22 +11,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_lite::future::zip;
 use thiserror::Error;
-use zoo_core::ids::Zxid;
-use zoo_core::pipeline::{Pipeline, TXN_OVERHEAD_BYTES};
+use zoo_core::pipeline::TXN_OVERHEAD_BYTES;
 use zoo_core::replica::message::Condition;
 use zoo_core::replica::{self, MemoryReport, Now, Replica};
-use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::BLOCK_LEN;
 use zoo_core::storage::engine::{LogCore, RECORD_LEN_MAX};
 use zoo_core::storage::log::format::SEGMENT_LEN_MAX;
+use zoo_core::storage::recovery::Recovered;
 use zoo_core::storage::startup::Standing;
-use zoo_core::zab::{History, HistoryOptions};
 
-use crate::datadir::{self, Finished, Folder, Opened, Recovered, Upkeep};
+use crate::datadir::{self, Finished, Folder, Opened, Timing, Upkeep};
 use crate::os::executor::backend::BackendError;
 use crate::os::executor::inbox::{self, Receiver, Sender};
 use crate::os::executor::{self, Alarm, JoinHandle, spawn_local, spin};
@@ -181,19 +178,6 @@ struct OpenPorts {
     election: Vec<Listener>,
 }
 
-/// Builds the in-memory history from the newest log records. The leader uses this history to synchronize learners.
-///
-/// The oldest record is left out. A history must know the zxid just before its first entry, and the oldest record
-/// supplies that zxid.
-fn history(options: HistoryOptions, zxid: Zxid, records: Vec<(Zxid, Bytes)>) -> History {
-    match records.first() {
-        Some(&(base, _)) if records.last().is_some_and(|(last, _)| *last == zxid) => {
-            History::recovered(options, base, records.into_iter().skip(1))
-        }
-        _ => History::new(options, zxid),
-    }
-}
-
 /// Makes the limits on log records, transactions and proposals agree with each other.
 fn align_lengths(options: &mut Options) {
     let record_len_max = options.storage.record_len_max.min(RECORD_LEN_MAX);
@@ -216,12 +200,10 @@ struct MemberParts {
 /// Takes the ensemble options out of `options`. Returns `None` for a standalone server.
 fn take_member_parts(
     options: &mut Options,
-    standing: Standing,
     election_port: Vec<Listener>,
     port_manager: Sender<ClientAddresses>,
 ) -> Option<MemberParts> {
     let EnsembleOptions { mut replica, peers, config_store } = options.ensemble.take()?;
-    (replica.is_new, replica.awaits_data) = (standing == Standing::Vouched, standing == Standing::AwaitsData);
     replica.data_folders = vec![options.snapshot_folder.clone(), options.log_folder.clone()];
     replica.data_folders.dedup();
     let wiring = EnsembleWiring { peers, election_port, port_manager };
@@ -244,36 +226,31 @@ fn prepare_limits() {
     }
 }
 
-/// Builds the replica from the recovered state. Also returns the log core, which the log thread takes over.
 fn build_replica(
     options: &Options,
-    member: Option<replica::EnsembleOptions>,
+    ensemble: Option<replica::EnsembleOptions>,
     recovered: Recovered,
+    standing: Standing,
     Usage { used, limit }: Usage,
-) -> (Replica, LogCore) {
+) -> Replica {
     let now = Now { instant: clock::now(), wall: clock::wall() };
-    let mut sessions = Sessions::new(options.shard.core.tick_ms, first_id(options.server_id, now.wall));
-    for (session, timeout_ms) in recovered.sessions {
-        sessions.add(session, timeout_ms, None, now.instant);
-    }
-    let zxid = recovered.tree.view().zxid();
-    let mut pipeline = Pipeline::new(options.pipeline.clone(), recovered.tree, sessions, zxid);
-    if options.session_keys {
-        pipeline.use_session_keys(process::random_bytes());
-    }
-    let (tick_period, drain_timeout) = (options.shard.core.tick_period(), options.shard.core.drain_timeout);
-    let replica_options = replica::Options { tick_period, drain_timeout, ..options.replica.clone() };
-    let mut replica = match member {
-        None => Replica::new(replica_options, pipeline, now),
-        Some(member) => {
-            let history = history(member.history, zxid, recovered.history);
-            Replica::join(replica_options, member, pipeline, recovered.epochs, history, now)
-        }
+    let shard = &options.shard.core;
+    let setup = replica::Setup {
+        options: replica::Options {
+            tick_period: shard.tick_period(),
+            drain_timeout: shard.drain_timeout,
+            ..options.replica.clone()
+        },
+        pipeline: options.pipeline.clone(),
+        ensemble,
+        server_id: options.server_id,
+        tick_ms: shard.tick_ms,
+        session_key: options.session_keys.then(process::random_bytes),
     };
-    replica.note_recovery(recovered.snapshot, recovered.snapshot_len, recovered.is_fuzzy, recovered.replayed);
+    let mut replica = setup.start(recovered, standing, now);
     replica.report_memory(now, MemoryReport { used, limit });
     warn_of_quota(&replica.condition());
-    (replica, recovered.core)
+    replica
 }
 
 /// Otherwise the operator would learn of this only from a refused write.
@@ -479,25 +456,24 @@ impl Server {
         options.fit_into(memory.limit());
         let data_dir = options.data_dir();
         let (locked, held) = (data_dir.lock()?, HeldPorts::bind(&options)?);
-        let Opened { folder, recovered, standing, upkeep, restored } = locked.open()?;
-        let Recovered { took, snapshot_took, log_took, transactions, .. } = recovered;
-        let (recovery, refuses_direct) =
-            (Recovery { took, snapshot_took, log_took, transactions }, folder.refuses_direct);
+        let Opened { folder, recovered, core, timing, standing, upkeep, restored } = locked.open()?;
+        let Timing { took, snapshot_took, log_took } = timing;
+        let recovery = Recovery { took, snapshot_took, log_took, transactions: recovered.transactions };
+        let refuses_direct = folder.refuses_direct;
 
         let OpenPorts { addresses: [address, secure_address], clients: ports, election } = held.listen(&options)?;
         let info = Arc::make_mut(&mut options.shard.info);
         info.client_port = address.map_or(0, |address| address.port());
         info.about.conf.secure_client_port = secure_address.map_or(-1, |address| address.port().into());
         let (to_port_manager, port_manager_inbox) = inbox::channel(PORT_MANAGER_INBOX_MAX);
-        let (member, ensemble, config_store) =
-            match take_member_parts(&mut options, standing, election, to_port_manager) {
-                Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
-                None => (None, None, None),
-            };
+        let (member, ensemble, config_store) = match take_member_parts(&mut options, election, to_port_manager) {
+            Some(parts) => (Some(parts.replica), Some(parts.wiring), parts.config_store),
+            None => (None, None, None),
+        };
 
         let (init_limit, lease) =
             member.as_ref().map(|member| (member.zab.init_limit, member.zab.lease())).unwrap_or_default();
-        let (replica, core) = build_replica(&options, member, recovered, memory.usage());
+        let replica = build_replica(&options, member, recovered, standing, memory.usage());
         let (senders, inboxes) = Senders::new(options.cores.shards.len());
         let disk_activity = Arc::new(DiskActivity::of(&options.log_folder, &options.snapshot_folder));
         let archiver = Exchange::new(&options, &replica);

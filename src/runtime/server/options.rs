@@ -176,17 +176,12 @@ impl Options {
     /// The data directory of the server with these options.
     pub fn data_dir(&self) -> DataDir {
         let member = self.ensemble.as_ref().map(|ensemble| &ensemble.replica);
-        let role = match member {
-            None => Role::Standalone,
-            Some(it) if it.configurations.committed().participants().all(|voter| voter.id == it.my_id) => {
-                Role::OnlyVoter
-            }
-            Some(_) => Role::Member,
-        };
+        let role = member.map_or(Role::Standalone, |it| Role::of(it.my_id, it.configurations.committed()));
         let disk_options = disk::Options { io: self.io, ..disk::Options::default() };
         DataDir {
             layout: Layout { snapshots: self.snapshot_folder.clone(), log: self.log_folder.clone() },
             role,
+            members: member.map(|member| member.configurations.committed().clone()),
             limits: Limits {
                 request_bytes_max: self.shard.core.frame_bytes_max,
                 session_timeout_max_ms: self.pipeline.session_timeout_max_ms,

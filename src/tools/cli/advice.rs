@@ -33,6 +33,18 @@ const STAY_OR_LEAVE: &str = "to stay in the ensemble, put the server.N lines bac
     standaloneEnabled=false. To continue standalone, or to use a copy of a member's data, run `zoo-server recover \
     ZOO_CFG`, and then the command that it prints";
 
+/// The advice for [`Refusal::FormerVoters`].
+const RESTORE_OR_RECOVER: &str = "put the other voters' server.N lines back. If they are lost for good, or are to be \
+    retired, run `zoo-server recover ZOO_CFG` on each survivor, and then the command that it prints";
+
+/// The advice for [`Refusal::Loss`].
+const MOUNT_OR_RESTORE: &str = "check that dataLogDir is the right volume, and restore it only together with dataDir; if \
+    you have an archive, see `zoo-server backup restore --help`";
+
+/// The advice for [`Refusal::Mixed`].
+pub(super) const SEPARATE_COPIES: &str = "check that dataDir and dataLogDir belong together. If a copy was written over an \
+    earlier copy, move the earlier files out of zoo-1";
+
 /// Returns the message and exit code for a failed start.
 pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
     match error {
@@ -101,9 +113,11 @@ pub(super) fn data_failed(error: &Error, config: &Config) -> Failure {
         }
         Error::NoApacheLog => {
             let check = "check that dataLogDir is correct and mounted";
-            let advice =
-                format!("{check}; to accept the snapshot alone, create the empty folder {}", apache_log.display());
-            (Some(&apache_log), advice)
+            let initialize = layout.beside(INITIALIZE);
+            (
+                Some(&apache_log),
+                format!("{check}; to accept the snapshot alone, create the file {}", initialize.display()),
+            )
         }
         Error::ApacheIsNewer(_) => {
             (Some(data_dir), "stop Apache's server, and run `zoo-server import ZOO_CFG` first".into())
@@ -148,6 +162,16 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
                  writes, remove log.marker if it is left, {accept}. Without a snapshot, the tree is then empty"
             ),
         ),
+        Refusal::FormerVoters(_) => (data_dir, RESTORE_OR_RECOVER.to_owned()),
+        Refusal::Loss(_) => {
+            (layout.log.clone(), format!("{MOUNT_OR_RESTORE}. To start without the later writes, {accept}"))
+        }
+        Refusal::ImportLoss(_) => (
+            layout.beside(APACHE_FOLDER),
+            format!("check that dataLogDir is mounted, and put missing files back. To import what is left, {accept}"),
+        ),
+        Refusal::Unreadable(error) => (data_dir, storage(error, config)),
+        Refusal::Mixed { files, .. } => (data_dir, format!("{SEPARATE_COPIES}: {}", files.join(" "))),
         Refusal::Empty => {
             (layout.snapshots.clone(), format!("if this server is new, or the others have all the data, {accept}"))
         }

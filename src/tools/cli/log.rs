@@ -8,15 +8,15 @@ use std::process::ExitCode;
 use serde::Serialize;
 use serde_json::{Value, json};
 use zoo_core::ids::Zxid;
-use zoo_core::storage::apache;
 use zoo_core::storage::dump::{self, LogItem};
 use zoo_core::storage::log::LogIndex;
-use zoo_core::storage::recovery;
-use zoo_core::storage::startup::HAS_LOG;
+use zoo_core::storage::startup::{HAS_LOG, Import, Refusal, Role, Standing, Survey};
+use zoo_core::storage::{StorageError, apache, recovery};
 use zoo_core::wire::txn::TxnRecord;
 use zoo_runtime::os::fs::live_folder::LiveFolder;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
+use super::advice::SEPARATE_COPIES;
 use super::args::{InspectArgs, LogCommand, LogDumpArgs};
 use super::describe::{self, Data, RecordJson};
 use super::folder::{LogFile, Target};
@@ -301,20 +301,7 @@ impl fmt::Display for Verified {
 /// the file `log.marker`, and checks that each segment continues the previous one. The second step rebuilds the tree,
 /// and compares the tree's digest with the digest stored in each record.
 fn verify_own(folder: &Path, disk: &mut LiveFolder) -> Result<Verified, String> {
-    let index = LogIndex::read(disk).map_err(|error| error.to_string())?;
-    let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
-    let mut replay = index.replay(from).map_err(|error| error.to_string())?;
-    let mut records = 0;
-    while let Some(segment) = replay.next_segment(disk).map_err(|error| error.to_string())? {
-        records += segment.records().count() as u64;
-    }
-    let (tail, repairs) = replay.finish(disk).map_err(|error| error.to_string())?;
-    if repairs.is_partly_copied {
-        tracing::warn!(
-            target: "storage",
-            last_zxid = %tail.end.zxid, "this is a copy of a running server; a start uses the log up to its first gap"
-        );
-    }
+    let (from, records) = read_chain(disk).map_err(|error| problem(&Refusal::of_error(disk, error)))?;
     // Checking the digest rebuilds the tree, which needs a snapshot or the whole log. Skip the check if neither is
     // present, as can happen in a separate dataLogDir.
     let snapshots = dump::snapshots(disk).map_err(|error| error.to_string())?;
@@ -324,7 +311,12 @@ fn verify_own(folder: &Path, disk: &mut LiveFolder) -> Result<Verified, String> 
     }
     if is_digest_checked {
         let how = recovery::Options { is_member: false, ..recovery::Options::default() };
-        let recovered = recovery::recover(disk, &how, &mut |_| {}).map_err(|error| error.to_string())?;
+        let mut survey = Survey::default();
+        let recovered = survey.load(disk, Standing::Saved, &how, &mut |_| {}).map_err(|error| error.to_string())?;
+        if let Some(defect) = survey.defect() {
+            return Err(problem(&defect));
+        }
+        let recovered = recovered.expect("data without a defect is loaded");
         // The process exits next, and freeing would take about as long as loading.
         std::mem::forget(recovered.tree);
         if let (mismatches @ 1.., Some(first)) = recovered.digest_mismatches {
@@ -332,6 +324,32 @@ fn verify_own(folder: &Path, disk: &mut LiveFolder) -> Result<Verified, String> 
         }
     }
     Ok(Verified { records, is_digest_checked, gap: None })
+}
+
+/// Reads all segments. Returns the zxid before their first record, and the number of records.
+fn read_chain(disk: &mut LiveFolder) -> Result<(Zxid, u64), StorageError> {
+    let index = LogIndex::read(disk)?;
+    let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
+    let mut replay = index.replay(from)?;
+    let mut records = 0;
+    while let Some(segment) = replay.next_segment(disk)? {
+        records += segment.records().count() as u64;
+    }
+    let (tail, repairs) = replay.finish(disk)?;
+    if repairs.is_partly_copied {
+        tracing::warn!(
+            target: "storage",
+            last_zxid = %tail.end.zxid, "this is a copy of a running server; a start uses the log up to its first gap"
+        );
+    }
+    Ok((from, records))
+}
+
+fn problem(refusal: &Refusal) -> String {
+    match refusal {
+        Refusal::Mixed { files, .. } => format!("{refusal}; {SEPARATE_COPIES}: {}", files.join(" ")),
+        _ => refusal.to_string(),
+    }
 }
 
 /// Checks that the newest state can be recovered from Apache ZooKeeper's files in `folder`. To detect missing
@@ -369,13 +387,9 @@ fn verify_apache(folder: &Path) -> Result<Verified, String> {
     let found =
         apache::folder::read(&mut snapshots, &mut logs, &how, &mut |_| {}).map_err(|error| error.to_string())?;
     let Some(found) = found else { return Ok(Verified { records, is_digest_checked: false, gap }) };
+    let verdict = Import::judge(&found, Role::Standalone, false);
     std::mem::forget(found.tree);
-    if let Some(doubt) = found.loss_warnings.first() {
-        return Err(doubt.clone());
-    }
-    if let (mismatches @ 1.., Some(first)) = found.digest_mismatches {
-        return Err(digests_differ(mismatches, first));
-    }
+    verdict.map_err(|refusal| refusal.to_string())?;
     Ok(Verified { records, is_digest_checked: true, gap })
 }
 

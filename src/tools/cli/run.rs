@@ -13,7 +13,7 @@ use zoo_core::replica;
 use zoo_core::storage::archive;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::version::VERSION;
-use zoo_runtime::datadir::{self, DataDir, Finished, archived};
+use zoo_runtime::datadir::{self, DataDir, Finished, Rehearsal, archived};
 use zoo_runtime::os::executor;
 use zoo_runtime::os::fs::disk::FolderLock;
 use zoo_runtime::os::process::memory::Memory;
@@ -111,8 +111,9 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
         check_keys(&config, args.allow_unknown_keys)?;
         refresh::check(&config.monitors)?;
         let backup = config.archive.as_ref().map_or_else(|| Ok("off".to_owned()), check_store)?;
-        Output { json: args.json }
-            .result(&format!("{}\n", check_text(&config, &backup)), &check_json(&config, &backup));
+        let start = check_data(&config)?;
+        let text = check_text(&config, &backup, start);
+        Output { json: args.json }.result(&format!("{text}\n"), &check_json(&config, &backup, start));
         return Ok(None);
     }
     wait_for_predecessor(&config)?;
@@ -253,6 +254,21 @@ fn check_keys(config: &Config, are_unknown_allowed: bool) -> Result<(), Failure>
     }
     let advice = "correct or remove them, or accept them with --allow-unknown-keys";
     Err(Failure::new(EXIT_FAILED, format!("unknown keys: {}", unknown.join(", ")), None, Some(advice)))
+}
+
+/// Reads the data as a start would, and says what that would do.
+fn check_data(config: &Config) -> Result<&'static str, Failure> {
+    let rehearsal = server_options(config).data_dir().rehearse().map_err(|error| {
+        let mut failure = advice::data_failed(&error, config);
+        failure.code = EXIT_FAILED;
+        failure
+    })?;
+    Ok(match rehearsal {
+        Rehearsal::Loads => "finds nothing wrong with the data",
+        Rehearsal::Imports => "imports version-2",
+        Rehearsal::Completes => "completes an unfinished operation; the data was not read",
+        Rehearsal::InUse => "is not refused; a server is running, so its log and snapshots were not read",
+    })
 }
 
 /// Reads the store, and describes it. `--check` changes nothing, so it cannot tell whether writes would work.

@@ -150,8 +150,8 @@ fn http_ports(config: &Config) -> String {
     format!("admin port  {admin}{metrics}{}", secure.unwrap_or_default())
 }
 
-/// The output of `--check` for a valid configuration. `backup` describes the store.
-pub(super) fn check_text(config: &Config, backup: &str) -> String {
+/// The output of `--check` for a valid configuration. `backup` describes the store, and `start` what a start does.
+pub(super) fn check_text(config: &Config, backup: &str, start: &str) -> String {
     let server = &config.server;
     let ensemble = ensemble(config).map(|ensemble| format!("ensemble    {ensemble}\n  ")).unwrap_or_default();
     let audit = audit_line(config);
@@ -166,6 +166,7 @@ pub(super) fn check_text(config: &Config, backup: &str) -> String {
          {ensemble}listens on  {}\n  \
          {}\n  \
          data in     {}\n  \
+         a start     {start}\n  \
          backup      {backup}\n  \
          cores       {}\n  \
          {audit}sessions    {} to {} ms, tick {} ms{risks}",
@@ -180,7 +181,7 @@ pub(super) fn check_text(config: &Config, backup: &str) -> String {
 }
 
 /// Like [`check_text`], for `--json`.
-pub(super) fn check_json(config: &Config, backup: &str) -> Value {
+pub(super) fn check_json(config: &Config, backup: &str, start: &str) -> Value {
     let (server, http) = (&config.server, &config.http);
     let ensemble = config.quorum.as_ref().map(|quorum| {
         let (voters, all) = (quorum.ensemble.participants().count(), quorum.ensemble.members.len());
@@ -195,6 +196,7 @@ pub(super) fn check_json(config: &Config, backup: &str) -> Value {
         "secure_metrics_address": http.secure_metrics.as_ref().map(|(address, _)| address),
         "data": config::folder(&config.folders.data_dir).to_string_lossy(),
         "log": config::folder(&config.folders.data_log_dir).to_string_lossy(),
+        "start": start,
         "backup": config.archive.as_ref().map(|store| json!({ "store": store.to_string(), "state": backup })),
         "audit_log": config.audit.as_ref().map(|audit| audit.destination.to_string()),
         "shards": server.cores.shards.len(),

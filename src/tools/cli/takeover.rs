@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use serde_json::json;
 use zoo_core::replica;
 use zoo_core::storage::apache::export::Exported;
+use zoo_core::storage::startup::Import;
 use zoo_runtime::datadir::{self, APACHE_FOLDER, Error, FOLDER, Imported};
 use zoo_runtime::os::process::memory::Memory;
 use zoo_runtime::server::options::Options;
@@ -47,25 +48,31 @@ pub(super) fn import(args: &ImportArgs) -> ExitCode {
 
 /// Runs `zoo-server import --check`.
 fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCode, Failure> {
-    let reading = options.data_dir().check_import(args.cut_at).map_err(|error| {
+    let failed = |error: Error| {
         let mut failure = data_failed(&error, config);
         // With `--check`, damaged data has the same exit code as any other problem that the check finds.
         failure.code = EXIT_FAILED;
         failure
-    })?;
+    };
+    let reading = options.data_dir().check_import(args.cut_at).map_err(failed)?;
     let (found, view, output) = (&reading.found, reading.found.tree.view(), args.config.output);
     let limit = Memory::find().limit();
     let quota = replica::quota(&options.pipeline, limit).min(replica::ceiling(limit));
     let memory = view.approximate_memory();
-    let is_whole = found.loss_warnings.is_empty()
-        && found.digest_mismatches.0 == 0
-        && (found.dropped == 0 || args.cut_at.is_some());
+    // What `--cut-at` drops is no finding.
+    let is_whole = matches!(reading.verdict, Ok(Import::Whole | Import::Accepted))
+        && found.loss_warnings.is_empty()
+        && found.digest_mismatches.0 == 0;
     let json = json!({
         "whole": is_whole, "zxid": view.zxid().to_string(), "znodes": view.node_count(), "sessions": found.sessions.len(),
         "dropped_transactions": found.dropped, "digest_mismatches": found.digest_mismatches.0,
         "warnings": found.loss_warnings, "memory_bytes": memory, "memory_quota_bytes": quota,
     });
-    output.result(&format!("{APACHE_FOLDER} can be imported: {}\n", reading.text()), &json);
+    let outcome = if reading.verdict.is_ok() { "can be imported" } else { "is incomplete" };
+    output.result(&format!("{APACHE_FOLDER} {outcome}: {}\n", reading.text()), &json);
+    if let Err(refusal) = reading.verdict.clone() {
+        return Err(failed(refusal.into()));
+    }
     if memory >= quota {
         return Err(over_quota(memory, quota, options));
     }

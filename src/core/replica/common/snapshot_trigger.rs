@@ -32,6 +32,7 @@ const LOG_PER_SNAPSHOT: u64 = 8;
 const GROWTH_PER_BYTE: u64 = 2;
 /// About what a znode takes in a snapshot, besides its path and its data.
 const SNAPSHOT_BYTES_PER_ZNODE: u64 = 80;
+const SNAPSHOT_BYTES_PER_SESSION: u64 = 16;
 /// A snapshot has at least a header, one block of records and a footer.
 const SNAPSHOT_BYTES_MIN: u64 = 12 << 10;
 /// The lower bound, in bytes, for the limit that is computed from `LOG_PER_SNAPSHOT`. Without it, the server would
@@ -50,9 +51,11 @@ pub(super) fn weight(view: &View) -> u64 {
     (view.node_count() as u64).max(view.approximate_data_size() / SMALL_ZNODE_LEN)
 }
 
-/// About how long a snapshot of this tree is. The last snapshot would mislead after the tree has grown or shrunk.
-pub(super) fn estimated_len(view: &View) -> u64 {
-    SNAPSHOT_BYTES_MIN + view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64
+/// About how long a snapshot of this tree and its `sessions` is. The last snapshot would mislead after the tree has grown or
+/// shrunk.
+pub(super) fn estimated_len(view: &View, sessions: usize) -> u64 {
+    let znodes = view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64;
+    SNAPSHOT_BYTES_MIN + znodes + view.approximate_acl_size() + SNAPSHOT_BYTES_PER_SESSION * sessions as u64
 }
 
 /// The number of transactions that are worth a snapshot of a tree with this [`weight`].

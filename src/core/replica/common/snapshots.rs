@@ -3,7 +3,7 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::{SnapshotTrigger, growth_max, weight};
+use super::snapshot_trigger::{SnapshotTrigger, estimated_len, growth_max, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
 use crate::storage::image::ImageSource;
@@ -29,6 +29,10 @@ pub(crate) struct Snapshots {
     interval: u64,
     /// Whether the newest snapshot came from an Apache leader. It is of no use to an archive, so the member replaces it.
     is_fuzzy: bool,
+    /// The estimate for the snapshot that is being written.
+    expected_len: Option<u64>,
+    /// By how much the last snapshot has exceeded its estimate, or else 1.
+    excess: f64,
 }
 
 impl Snapshots {
@@ -43,6 +47,8 @@ impl Snapshots {
             free_bytes: u64::MAX,
             interval: u64::MAX,
             is_fuzzy: false,
+            expected_len: None,
+            excess: 1.0,
         }
     }
 
@@ -73,9 +79,15 @@ impl Snapshots {
     /// Removes and returns the snapshot in `waiting`, once the log is durable up to that snapshot's zxid.
     pub(super) fn take_if_logged(&mut self, durable: Zxid) -> Option<ImageSource> {
         let (version, sessions) = self.waiting.take_if(|(version, _)| version.zxid() <= durable)?;
+        self.expected_len = Some(estimated_len(&version, sessions.len()));
         let mut growth_max = growth_max(weight(&version), self.tree_bytes, self.free_bytes);
         growth_max.bytes = growth_max.bytes.min(self.interval.max(1));
         Some(ImageSource::new(version, sessions).with_growth_max(growth_max))
+    }
+
+    /// About how long the next snapshot is.
+    pub(super) fn estimate(&self, view: &View, sessions: usize) -> u64 {
+        (estimated_len(view, sessions) as f64 * self.excess) as u64
     }
 
     pub(super) const fn note_interval(&mut self, bytes: u64) {
@@ -135,6 +147,9 @@ impl Snapshots {
     pub(crate) fn note_written(&mut self, zxid: Zxid, len: u64) {
         self.newest = zxid;
         self.is_fuzzy = false;
+        if let Some(expected) = self.expected_len.take().filter(|_| self.running == Some(zxid)) {
+            self.excess = (len as f64 / expected as f64).max(1.0);
+        }
         self.trigger.written(len);
     }
 

@@ -11,7 +11,6 @@ use super::log_space::LogSpace;
 use super::meter::Meter;
 use super::open_batch::OpenBatch;
 use super::schedule::Schedule;
-use super::snapshot_trigger::estimated_len;
 use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
 use crate::ids::{SessionId, Zxid};
@@ -280,7 +279,7 @@ impl Common {
     }
 
     pub(crate) fn estimated_snapshot_len(&self) -> u64 {
-        estimated_len(self.pipeline.view())
+        self.snapshots.estimate(self.pipeline.view(), self.pipeline.sessions().len())
     }
 
     /// Tells the log how long a snapshot of the tree would be, if it assumes a clearly different length.

@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use crate::election::Election;
 use crate::ids::ServerId;
-use crate::quorum::{self, Member, Membership};
+use crate::quorum::{self, Member, Membership, Voters};
 use crate::replica::common::Common;
 use crate::replica::event::Action;
 
@@ -125,6 +125,11 @@ impl ConfigurationStore {
 
     pub(super) const fn is_saving(&self) -> bool {
         self.saving > 0
+    }
+
+    /// The active voters, if the files have them. Otherwise the next start would take the files for edited ones.
+    pub(super) fn saved_voters(&self) -> Option<Voters> {
+        (!self.is_saving() && !self.has_failed).then(|| Voters::of(self.active()))
     }
 
     pub(super) const fn has_failed(&self) -> bool {

@@ -257,7 +257,8 @@ impl Forwarding {
     pub(super) fn forward_connect(&mut self, common: &mut Common, zab: &mut Learner, connect: &Connect) {
         let (connection, session, now) = (connect.connection, connect.session, common.now().instant);
         if session == SessionId::NONE {
-            if common.pipeline().creates_local_sessions() {
+            // Readers need no space in the logs.
+            if common.pipeline().creates_local_sessions() || zab.is_quorum_full() {
                 return clients::open_local_session(common, connect);
             }
             let (session, timeout_ms) = common.pipeline_mut().prepare_session(connect.timeout_ms, connection.owner());

@@ -30,10 +30,14 @@ pub(super) fn is_same_leader(leader: ServerId, before: &Membership, after: &Memb
 /// Records with the epochs that the files have the active configuration. If they lack it later, an operator has edited
 /// them. The log takes no command during a rebuild, so the next save of the files then catches up.
 pub(super) fn note_saved(cx: &mut Context<'_>) {
-    let version = cx.configurations.active().version;
-    let is_new = Membership::is_reconfiguration(version) && version != cx.disk.pending_epochs().configuration;
-    if is_new && !cx.configurations.is_saving() && !cx.disk.is_rebuilding() {
-        cx.disk.save_epochs(cx.common, EpochChange { configuration: Some(version), ..EpochChange::default() });
+    let active = cx.configurations.active();
+    let saved = cx.disk.pending_epochs();
+    let is_new = Membership::is_reconfiguration(active.version) && active.version != saved.configuration;
+    let has_other_voters = saved.voters.differ_from(active) && saved.voters.replaced_by(active).is_none();
+    if (is_new || has_other_voters) && !cx.configurations.is_saving() && !cx.disk.is_rebuilding() {
+        let configuration = is_new.then_some(active.version);
+        let voters = cx.configurations.saved_voters().filter(|_| saved.voters.replaced_by(active).is_none());
+        cx.disk.save_epochs(cx.common, EpochChange { configuration, voters, ..EpochChange::default() });
     }
 }
 

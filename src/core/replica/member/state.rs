@@ -479,7 +479,9 @@ impl Member {
 
     pub(crate) fn report(&self, common: &Common) -> EnsembleReport {
         let voters = self.configurations.active().participants().count() as u64;
+        let former = self.disk.pending_epochs().voters.replaced_by(self.configurations.active());
         let history = HistoryReport {
+            former_voters: former.map(|former| former.ids().collect()).unwrap_or_default(),
             trust: self.trust(common),
             waits_for: self.election.waits_for().collect(),
             declined: self.carryover.declined(),

@@ -72,6 +72,7 @@ fn zab_options(cx: &mut Context<'_>, outcome: &Outcome) -> zab::Options {
     let standalone = if cx.common.pipeline().view().has_client_znodes() { cx.common.log_end() } else { Zxid::ZERO };
     options.committed = if cx.common.log_end().epoch() == Epoch(0) { standalone } else { cx.disk.committed() };
     options.damaged_through = cx.disk.epochs().damaged_through.max(Zxid(cx.options.awaits_data().into()));
+    options.former_voters = cx.disk.pending_epochs().voters.replaced_by(cx.configurations.active()).cloned();
     options.has_wrong_tree = cx.carryover.has_wrong_tree();
     options.want_snapshot = cx.carryover.take_snapshot_request();
     options.key = cx.common.pipeline().key_use();

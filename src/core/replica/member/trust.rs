@@ -9,6 +9,7 @@ use super::context::Context;
 use super::disk::Disk;
 use super::options::MemberOptions;
 use crate::ids::{Epoch, Zxid};
+use crate::quorum::Voters;
 use crate::storage::epochs::EpochChange;
 use crate::wire::trust::Trust;
 
@@ -25,6 +26,10 @@ pub(super) fn current(cx: &Context<'_>) -> Trust {
 
 /// Applies the file `initialize`, or reminds the operator of a divergence.
 pub(super) fn at_start(cx: &mut Context<'_>) {
+    let active = cx.configurations.active();
+    if cx.options.is_new() && cx.disk.epochs().voters.replaced_by(active).is_some() {
+        cx.disk.save_epochs(cx.common, EpochChange { voters: Some(Voters::of(active)), ..EpochChange::default() });
+    }
     match cx.disk.epochs().trust {
         Trust::Recovering | Trust::Diverged if cx.options.is_new() => enter(cx, Trust::Complete),
         Trust::Diverged => log(cx, Trust::Diverged),

@@ -3,14 +3,16 @@
 //! Both kinds of primary use the functions in this module. The [`Primary`] trait covers the behavior that differs
 //! between them.
 
+mod admission;
 mod close_queue;
 mod maintenance;
 mod requests;
 mod session_close;
 
+pub(super) use admission::{Admission, Arrival, admit, is_refused, must_wait};
 pub(super) use close_queue::{CloseQueue, CloseRequester};
 pub(super) use maintenance::{change_key, maintain};
-pub(super) use requests::{can_handle_forwarded, can_handle_now, handle_connect, handle_write, must_refuse};
+pub(super) use requests::{handle_connect, handle_write};
 pub(super) use session_close::{begin_end, defer_close, finish_end, process_close_queue};
 
 use super::common::Common;

@@ -50,7 +50,7 @@ impl Standalone {
         common.note_room(room, true);
         self.close_queue.retry();
         while let Some((bodies, request)) =
-            self.stalled.pop_front_if(|(bodies, request)| primary::can_handle_now(common, bodies, request))
+            self.stalled.pop_front_if(|(bodies, request)| !primary::must_wait(common, bodies, request))
         {
             self.process(common, &bodies, &request);
         }
@@ -59,7 +59,7 @@ impl Standalone {
 
     /// Processes a request, or queues it until the log has space.
     pub(crate) fn handle_request(&mut self, common: &mut Common, bodies: &Arc<Vec<u8>>, request: ClientRequest) {
-        if self.stalled.is_empty() && primary::can_handle_now(common, bodies, &request) {
+        if self.stalled.is_empty() && !primary::must_wait(common, bodies, &request) {
             self.process(common, bodies, &request);
         } else {
             self.stalled.push_back((bodies.clone(), request));

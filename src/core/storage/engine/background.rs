@@ -3,6 +3,7 @@
 
 use std::mem;
 
+use super::links::Links;
 use super::{LogCore, TOKEN_BACKGROUND};
 use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
@@ -159,6 +160,10 @@ impl LogCore {
             return Ok(false);
         }
         self.release_unneeded_files(disk)?;
+        // Other background work would keep the next frame from leaving the linked segments.
+        if self.links == Links::Found {
+            self.waits_to_leave_links(disk)?;
+        }
         self.drop_useless_offer();
         if let Some(after) = self.controls.barrier()
             && !self.is_appending()

@@ -128,7 +128,10 @@ impl LogCore {
             self.frames.prepare_frame(rest);
             return Ok(false);
         }
-        let (batch, opening) = match self.frames.take_frame(rest) {
+        if self.waits_to_leave_links(disk)? {
+            return Ok(false);
+        }
+        let (batch, opening) = match self.frames.take_frame(self.rest_of_segment()) {
             Some(batch) => (batch, false),
             None if self.is_next_too_short() => {
                 if self.release_next_segment(disk)? {

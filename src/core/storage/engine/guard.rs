@@ -9,8 +9,8 @@
 //! segment still has its length. Only then does it look at each file. It also does so at every tick, before every
 //! control command, and before the log closes.
 //!
-//! A changed length or modification time shows that another program has written to a file. Corruption that changes
-//! neither is found only when the file is read ([`super::scrub`]).
+//! A changed length shows that another program has written to a file. After a changed modification time, only the content
+//! can show that ([`super::touched`]). Corruption that changes neither is found only when the file is read ([`super::scrub`]).
 
 use std::collections::VecDeque;
 use std::mem;
@@ -18,11 +18,12 @@ use std::time::Duration;
 
 use super::LogCore;
 use super::background::Background;
+use super::dates::Dates;
 use super::interface::{FileEvent, Loss, Report, ScrubEvent};
 use crate::ids::Zxid;
 use crate::storage::blocking::{read_range, remove_if_present};
 use crate::storage::damaged::damaged_name;
-use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId, FileStat};
+use crate::storage::disk::{BLOCK_LEN, Dating, Disk, DiskError, FileId, FileStat};
 use crate::storage::epochs::COPY_NAMES;
 use crate::storage::error::StorageError;
 use crate::storage::import_header;
@@ -54,6 +55,8 @@ pub(super) struct Guard {
     is_check_due: bool,
     /// Whether a snapshot may have made some of `files` unneeded.
     is_release_due: bool,
+    /// Whether files may have waited long enough for a later second.
+    is_dating_due: bool,
     times_read_at: Option<Instant>,
 }
 
@@ -99,6 +102,9 @@ pub(super) struct GuardedFile {
     pub(super) file: FileId,
     pub(super) len: u64,
     pub(super) contents: Contents,
+    /// Whether another program has changed the modification time, and the content has not been looked at since.
+    pub(super) is_touched: bool,
+    dates: Dates,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -118,17 +124,39 @@ pub(super) struct SmallFile {
     pub(super) name: &'static str,
     pub(super) bytes: Vec<u8>,
     pub(super) stat: FileStat,
+    dates: Dates,
 }
 
 impl GuardedFile {
+    fn note_time(&mut self, modified: i64) {
+        if matches!(self.contents, Contents::Modified(time) if time != modified) {
+            self.contents = Contents::Modified(modified);
+            self.is_touched = true;
+            self.dates.note_touch(modified);
+        }
+    }
+
+    /// No write may be in flight on the file.
+    fn date(&mut self, disk: &mut dyn Disk, dating: Dating) -> Result<(), DiskError> {
+        // A snapshot is complete when it gets its name.
+        if !self.dates.is_due() || matches!(self.kind, FileKind::Snapshot(_)) {
+            return Ok(());
+        }
+        let open = disk.stat_open(self.file)?;
+        if self.contents == Contents::Changing || self.contents == Contents::Modified(open.modified) {
+            let dated = self.dates.renew(disk, &self.kind.name(), open, dating);
+            self.contents = Contents::Modified(dated.unwrap_or(open).modified);
+        }
+        Ok(())
+    }
+
     fn loss(&mut self, disk: &mut dyn Disk) -> Result<Option<Loss>, DiskError> {
         if self.contents == Contents::AwaitsSnapshot {
             return Ok(None);
         }
         let open = disk.stat_open(self.file)?;
-        if matches!(self.contents, Contents::Modified(time) if time != open.modified)
-            || disk.len(self.file)? != self.len
-        {
+        self.note_time(open.modified);
+        if disk.len(self.file)? != self.len {
             self.contents = Contents::Overwritten;
         }
         Ok(match disk.stat(&self.kind.name()) {
@@ -140,12 +168,19 @@ impl GuardedFile {
 }
 
 impl SmallFile {
-    pub(super) fn loss(&self, disk: &mut dyn Disk) -> Option<Loss> {
-        match disk.stat(self.name) {
-            None => Some(Loss::Deleted),
-            Some(named) if named.identity != self.stat.identity => Some(Loss::Replaced),
-            Some(named) => (named != self.stat).then_some(Loss::Overwritten),
+    pub(super) fn loss(&mut self, disk: &mut dyn Disk) -> Option<Loss> {
+        let Some(named) = disk.stat(self.name) else { return Some(Loss::Deleted) };
+        if (named.identity, named.birth) != (self.stat.identity, self.stat.birth) {
+            return Some(Loss::Replaced);
         }
+        if named.modified != self.stat.modified {
+            if !read_range(disk, self.name, 0, BLOCK_LEN + 1).is_ok_and(|bytes| bytes == self.bytes) {
+                return Some(Loss::Overwritten);
+            }
+            self.dates.note_touch(named.modified);
+        }
+        self.stat = named;
+        None
     }
 }
 
@@ -153,7 +188,8 @@ impl Guard {
     /// Takes over an open file of `len` bytes. Closes an earlier file of the same name.
     pub(super) fn add(&mut self, disk: &mut dyn Disk, kind: FileKind, file: FileId, len: u64) {
         self.close(disk, kind);
-        self.files.push(GuardedFile { kind, file, len, contents: Contents::Changing });
+        let dates = Dates::found(disk.stat_open(file).map_or(0, |open| open.modified));
+        self.files.push(GuardedFile { kind, file, len, contents: Contents::Changing, is_touched: false, dates });
     }
 
     /// Opens an existing file, and guards it.
@@ -190,7 +226,12 @@ impl Guard {
                 Some(written) => written.to_vec(),
                 None => read_range(disk, name, 0, BLOCK_LEN)?,
             };
-            found.extend((bytes.len() == BLOCK_LEN).then_some(SmallFile { name, bytes, stat }));
+            let known = self.small_files.iter().find(|known| known.name == name);
+            let mut dates = known.map_or_else(|| Dates::found(stat.modified), |known| known.dates);
+            if known.is_some_and(|known| known.bytes != bytes) {
+                dates.note_write();
+            }
+            found.extend((bytes.len() == BLOCK_LEN).then_some(SmallFile { name, bytes, stat, dates }));
         }
         self.small_files = found;
         Ok(())
@@ -204,12 +245,21 @@ impl Guard {
     /// Call this before submitting an operation on `file`. The operation would hide another program's write.
     pub(super) fn before_operation(&mut self, disk: &mut dyn Disk, file: FileId) -> Result<(), DiskError> {
         let Some(guarded) = self.files.iter_mut().rfind(|guarded| guarded.file == file) else { return Ok(()) };
-        if let Contents::Modified(time) = guarded.contents {
-            let is_unchanged = disk.stat_open(file)?.modified == time;
-            guarded.contents = if is_unchanged { Contents::Changing } else { Contents::Overwritten };
-            self.is_check_due |= !is_unchanged;
+        if let Contents::Modified(_) = guarded.contents {
+            guarded.note_time(disk.stat_open(file)?.modified);
+            guarded.contents = Contents::Changing;
+            self.is_check_due |= guarded.is_touched;
         }
+        guarded.dates.note_write();
         Ok(())
+    }
+
+    /// Lets the changed files show that to other programs ([`super::dates`]). No I/O may be in flight.
+    pub(super) fn date_files(&mut self, disk: &mut dyn Disk, dating: Dating) -> Result<(), DiskError> {
+        for small in &mut self.small_files {
+            small.stat = small.dates.renew(disk, small.name, small.stat, dating).unwrap_or(small.stat);
+        }
+        self.files.iter_mut().try_for_each(|guarded| guarded.date(disk, dating))
     }
 
     /// Makes the next check treat a needed file as overwritten.
@@ -238,6 +288,7 @@ impl Guard {
     pub(super) fn request_check(&mut self) {
         self.is_check_due = true;
         self.is_release_due = true;
+        self.is_dating_due = true;
         if self.phase() == Some(Phase::Stalled) {
             self.enter(Phase::Lost);
         }
@@ -278,16 +329,20 @@ impl Guard {
         Ok(guarded.contents == Contents::Overwritten)
     }
 
-    /// Reads the modification times that the log core's own writes have left. No I/O may be in flight.
-    fn read_times(&mut self, disk: &mut dyn Disk, now: Option<Instant>) -> Result<(), DiskError> {
+    /// Reads the modification times that the log core's own writes have left, unless it has just done so. Returns whether
+    /// it did. No I/O may be in flight.
+    fn read_times(&mut self, disk: &mut dyn Disk, now: Option<Instant>) -> Result<bool, DiskError> {
         if now.zip(self.times_read_at).is_some_and(|(now, at)| now.since(at) < READ_TIMES_EVERY) {
-            return Ok(());
+            return Ok(false);
         }
         self.times_read_at = now;
         for guarded in self.files.iter_mut().filter(|guarded| guarded.contents == Contents::Changing) {
             guarded.contents = Contents::Modified(disk.stat_open(guarded.file)?.modified);
         }
-        Ok(())
+        if mem::take(&mut self.is_dating_due) {
+            self.date_files(disk, Dating::InTime)?;
+        }
+        Ok(true)
     }
 }
 
@@ -322,8 +377,8 @@ impl LogCore {
         if is_suspect {
             self.find_losses(disk)?;
         }
-        if !self.has_io_in_flight() {
-            self.guard.read_times(disk, self.activity.now())?;
+        if !self.has_io_in_flight() && self.guard.read_times(disk, self.activity.now())? {
+            self.links.doubt();
         }
         match self.guard.phase() {
             None => {}
@@ -347,14 +402,19 @@ impl LogCore {
 
     /// Looks at each needed file. Reports any loss, and enters [`Phase::Lost`]. Returns the lost open files.
     pub(super) fn find_losses(&mut self, disk: &mut dyn Disk) -> Result<Vec<(FileKind, Loss)>, DiskError> {
-        let (is_needed, guard) = (self.needed_files(), &mut self.guard);
+        let is_needed = self.needed_files();
         let mut lost = Vec::new();
-        for guarded in guard.files.iter_mut().filter(|guarded| is_needed(guarded.kind)) {
+        for guarded in self.guard.files.iter_mut().filter(|guarded| is_needed(guarded.kind)) {
             lost.extend(guarded.loss(disk)?.map(|loss| (guarded.kind, loss)));
         }
+        for kind in self.check_touched_files(disk)? {
+            lost.retain(|(other, _)| *other != kind);
+            lost.push((kind, Loss::Overwritten));
+        }
+        let guard = &mut self.guard;
         let mut files: Vec<_> = disk.lost_directory().map(|name| (name, Loss::Deleted)).into_iter().collect();
         files.extend(lost.iter().map(|&(kind, loss)| (kind.name(), loss)));
-        files.extend(guard.small_files.iter().filter_map(|small| Some((small.name.to_owned(), small.loss(disk)?))));
+        files.extend(guard.small_files.iter_mut().filter_map(|small| Some((small.name.to_owned(), small.loss(disk)?))));
         if files.is_empty() {
             return Ok(lost);
         }
@@ -399,7 +459,8 @@ impl LogCore {
         }
         let is_needed = self.needed_files();
         let unneeded: Vec<_> = self.guard.files.extract_if(.., |guarded| !is_needed(guarded.kind)).collect();
-        for guarded in unneeded {
+        for mut guarded in unneeded {
+            guarded.date(disk, Dating::AtOnce)?;
             self.segments.forget_retired(guarded.file);
             disk.close(guarded.file);
             if matches!(guarded.contents, Contents::Overwritten | Contents::AwaitsSnapshot) {

@@ -142,8 +142,7 @@ impl LogCore {
         Ok(())
     }
 
-    /// Stops relying on an overwritten file. It stays until a snapshot replaces it, because it may only have been
-    /// touched.
+    /// Stops relying on an overwritten file. It stays until a snapshot replaces it, because a part of it may be intact.
     fn give_up_file(&mut self, disk: &mut dyn Disk, kind: FileKind) -> Result<(), StorageError> {
         if kind == FileKind::Segment(self.frames.end.sequence) {
             self.continue_in_new_segment(disk)?;

@@ -4,9 +4,9 @@ use super::LogCore;
 use super::background::Background;
 use super::guard::FileKind;
 use crate::ids::Zxid;
-use crate::storage::blocking::remove_if_present;
+use crate::storage::blocking::{read_full, remove_if_present};
 use crate::storage::disk::{BLOCK_LEN, Birth, BlockBuf, Disk, DiskError, FileId, Operation};
-use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker};
+use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers, Witness};
 
 pub(super) struct MarkerWriter {
     /// `None` until the file exists. The guard owns the handle ([`super::guard`]).
@@ -80,6 +80,22 @@ impl LogCore {
         Ok(self.marker.file)
     }
 
+    /// Whether the marker file still says what the log has written to it.
+    pub(super) fn is_marker_sound(&self, disk: &mut dyn Disk, file: FileId) -> Result<bool, DiskError> {
+        let mut bytes = [0; MARKER_LEN];
+        read_full(disk, file, 0, &mut bytes)?;
+        let Markers { newest, damaged } = Marker::read(&bytes);
+        let is_own = |marker: Marker| marker.log_id == self.log_id && marker.counter < self.marker.counter;
+        Ok(damaged.is_none()
+            && newest.is_none_or(is_own)
+            && newest.map_or(Zxid::ZERO, |it| it.through.zxid) >= self.marker.marked)
+    }
+
+    /// How far the log would survive a power failure.
+    pub fn witness(&self) -> Witness {
+        Witness(Marker { log_id: self.log_id, counter: 0, through: self.frames.synced, birth: Birth::default() })
+    }
+
     /// Gives up a lost marker file, and requests a new one.
     pub(super) fn renew_marker(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
         remove_if_present(disk, MARKER_NAME)?;
@@ -101,6 +117,11 @@ impl LogCore {
         let must_drop_birth = self.is_closing() && self.marker.birth != Birth::default();
         if synced.zxid <= self.marker.marked && !must_drop_birth || synced.sequence == 0 {
             return Ok(false);
+        }
+        // A backup that was made with hard links must not change.
+        if self.marker.file.map(|file| disk.stat_open(file)).transpose()?.is_some_and(|file| file.is_linked) {
+            self.renew_marker(disk)?;
+            self.marker.due = None;
         }
         let Some(file) = self.marker_file(disk)? else { return Ok(false) };
         let birth = if self.is_closing() { Birth::default() } else { disk.stat_open(file)?.birth };

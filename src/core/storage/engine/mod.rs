@@ -35,13 +35,16 @@
 //!
 //! Other programs may delete or change the files. The log core notices that before it acknowledges a write (`guard`),
 //! and makes the data durable again (`lost_files`). It does the same about damage that it finds by reading them (`scrub`).
+//! Programs that copy the files do no harm, and get what they expect (`touched`, `dates`, `links`).
 mod activity;
 mod background;
 mod controls;
+mod dates;
 mod frames;
 mod guard;
 mod install;
 mod interface;
+mod links;
 mod lost_files;
 mod marker;
 mod new_segment;
@@ -57,6 +60,7 @@ mod snapshots;
 mod space;
 #[cfg(test)]
 mod tests;
+mod touched;
 mod truncate;
 mod volume;
 mod write_retry;
@@ -73,6 +77,7 @@ use self::guard::Guard;
 pub use self::interface::{
     Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, RoomState, ScrubEvent,
 };
+use self::links::Links;
 use self::marker::MarkerWriter;
 use self::purge::Purge;
 pub use self::replaced_files::KEPT_SUFFIX;
@@ -83,7 +88,7 @@ use self::segments::Segments;
 use self::snapshots::Snapshots;
 use self::space::LogSpace;
 use self::zeroing::Zeroing;
-use super::disk::{Completion, Disk};
+use super::disk::{Completion, Dating, Disk};
 use super::error::StorageError;
 use super::log::Batch;
 use super::log::format::RECORD_HEADER_LEN;
@@ -111,6 +116,7 @@ pub struct LogCore {
     gauge: RoomGauge,
     controls: Controls,
     guard: Guard,
+    links: Links,
 
     // The slot for the one background operation in flight, and the tasks that compete for that slot.
     background: BackgroundSlot,
@@ -220,6 +226,7 @@ impl LogCore {
             Command::Snapshot(source) => self.snapshots.request(source),
             Command::EmergencySnapshot(source) => {
                 self.snapshots.offer(source);
+                self.scrub.hurry_touched();
                 self.guard.request_check();
             }
             Command::Truncate { to } => self.handle_control(Control::Truncate { to }),
@@ -263,6 +270,7 @@ impl LogCore {
         self.space.allow_retry();
         self.gauge.tick(self.space.is_full());
         self.guard.request_check();
+        self.links.doubt();
         self.request_emergency_snapshot();
         self.tick_scrub();
         self.marker.request_if_first(self.frames.durable.zxid);
@@ -358,6 +366,7 @@ impl LogCore {
         if self.do_marker(disk)? || self.guard.is_check_due() {
             return Ok(false);
         }
+        self.guard.date_files(disk, Dating::AtOnce)?;
         self.close_files(disk);
         self.lifecycle = Lifecycle::Ended;
         self.reports.push_back(Report::Closed);

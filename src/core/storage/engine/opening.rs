@@ -9,6 +9,7 @@ use super::controls::Controls;
 use super::frames::Frames;
 use super::guard::{FileKind, Guard};
 use super::interface::Options;
+use super::links::Links;
 use super::marker::MarkerWriter;
 use super::purge::Purge;
 use super::repair::{RepairedLog, repair};
@@ -57,7 +58,6 @@ impl LogCore {
         let lens = files.iter().filter_map(|file| Some((segment_sequence(&file.name)?, file.len))).collect();
         let newest = snapshots.last().map(|&zxid| snapshot_name(zxid));
         let snapshot_len = files.iter().find(|file| Some(&file.name) == newest.as_ref()).map_or(0, |file| file.len);
-        let loaded = snapshots.last().copied();
         let mut core = Self {
             options,
             log_id,
@@ -69,6 +69,7 @@ impl LogCore {
             gauge: RoomGauge::new(),
             controls: Controls::default(),
             guard,
+            links: Links::Unknown,
             background: BackgroundSlot::default(),
             zeroing: Zeroing::new(),
             marker: MarkerWriter::new(marker, tail.marker_counter),
@@ -79,7 +80,6 @@ impl LogCore {
             activity: Activity::default(),
             reports: VecDeque::new(),
         };
-        core.scrub.note_read_back(loaded);
         let allocates_soon =
             !core.segments.has_next() && core.segments.current.as_ref().is_none_or(|segment| segment.opened);
         if allocates_soon && disk.free_bytes() < core.options.segment_len_min() {
@@ -126,7 +126,6 @@ impl LogCore {
         self.guard.continue_from(old.guard);
         self.purge.continue_from(&old.purge);
         self.inherit(old.gauge.experience);
-        self.scrub.note_read_back(old.scrub.read_back().filter(|_| self.log_id == old.log_id));
         self.zeroing = old.zeroing.restarted();
         self.marker.request(durable);
         Ok(())

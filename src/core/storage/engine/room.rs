@@ -48,6 +48,8 @@ pub(super) struct RoomGauge {
     is_due: bool,
     /// Whether to try if a hidden limit has risen.
     doubts_limits: bool,
+    /// Whether files would be given up, but such a trial must wait.
+    awaits_trial: bool,
     /// The ticks for which the log has lacked its next segment since the last snapshot.
     short_ticks: u8,
     /// The length of a frame that has had no space since the last measurement.
@@ -57,7 +59,16 @@ pub(super) struct RoomGauge {
 impl RoomGauge {
     pub(super) fn new() -> Self {
         let (experience, plan) = Default::default();
-        Self { experience, plan, lens: None, is_due: true, doubts_limits: false, short_ticks: 0, refused_len: None }
+        Self {
+            experience,
+            plan,
+            lens: None,
+            is_due: true,
+            doubts_limits: false,
+            awaits_trial: false,
+            short_ticks: 0,
+            refused_len: None,
+        }
     }
 
     pub(super) const fn request(&mut self) {
@@ -66,6 +77,10 @@ impl RoomGauge {
 
     pub(super) const fn is_due(&self) -> bool {
         self.is_due
+    }
+
+    pub(super) const fn awaits_trial(&self) -> bool {
+        self.awaits_trial
     }
 
     pub(super) const fn has_failed_snapshot(&self) -> bool {
@@ -194,13 +209,17 @@ impl LogCore {
         self.note_no_space(disk, Folder::Snapshots, super::snapshots::LONG_SLICE_LEN as u64)
     }
 
+    /// A trial would take the space of a snapshot's write.
+    fn may_try_limits(&self) -> bool {
+        self.snapshots.job().is_none() || self.background.is_free()
+    }
+
     /// The lower of what the file system shows, and of what a hidden limit leaves.
     fn free_bytes(&mut self, disk: &mut dyn Disk, folder: Folder, shown: u64) -> Result<u64, DiskError> {
         let Some(limit) = self.gauge.experience.limits[folder as usize] else { return Ok(shown) };
         let used = folder.used(disk)?;
         let mut free = limit.saturating_sub(used);
-        // A trial would take the space of a running snapshot.
-        if self.gauge.doubts_limits && self.snapshots.job().is_none() {
+        if self.gauge.doubts_limits && self.may_try_limits() {
             let segment = if folder == Folder::Log { self.options.segment_len_min() } else { BLOCK_LEN as u64 };
             let mut step = segment.max(self.estimate() / 4);
             let enough = (2 * (self.estimate() + segment)).max(free + step).min(shown);
@@ -248,6 +267,9 @@ impl LogCore {
 
     /// Measures the volume if that is due, and gives up the files that the plan names.
     pub(super) fn plan_room(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        if self.may_try_limits() {
+            self.gauge.is_due |= std::mem::take(&mut self.gauge.awaits_trial);
+        }
         if self.guard.needs_restore() || !self.gauge.is_due {
             return Ok(());
         }
@@ -255,11 +277,24 @@ impl LogCore {
             self.note_no_space(disk, Folder::Log, len)?;
         }
         self.gauge.is_due = false;
+        let is_tried = self.gauge.doubts_limits;
         self.gauge.plan = self.measure(disk)?.plan(&self.options);
         // Only the next measurement shows what a purge has freed.
-        if let Some(step) = self.gauge.plan.give_up.filter(|_| !self.is_purging() && !self.is_closing()) {
-            self.give_up(step);
+        if self.gauge.plan.give_up.is_none() || self.is_purging() || self.is_closing() {
+            return Ok(());
         }
+        // The limit may be long gone. Nothing is given up for it before a trial has met it again.
+        if self.gauge.experience.limits.iter().any(Option::is_some) {
+            if !self.may_try_limits() {
+                self.gauge.awaits_trial = true;
+                return Ok(());
+            }
+            if !is_tried {
+                self.gauge.doubts_limits = true;
+                self.gauge.plan = self.measure(disk)?.plan(&self.options);
+            }
+        }
+        self.gauge.plan.give_up.into_iter().for_each(|step| self.give_up(step));
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use super::guard::FileKind;
 use super::interface::{Report, ScrubEvent};
 use super::volume::GiveUp;
 use crate::ids::Zxid;
-use crate::storage::blocking::read_range;
+use crate::storage::blocking::{read_full, read_range};
 use crate::storage::disk::{BLOCK_LEN, BlockBuf, Disk, DiskError, FileId, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::log::Position;
@@ -35,6 +35,10 @@ const RECENT_EVERY: Duration = Duration::from_secs(60);
 const RECENT_SLICE_PAUSE: Duration = Duration::from_secs(4);
 const RECENT_PAUSE_MAX: Duration = Duration::from_hours(1);
 
+/// For this many ticks, about a minute, older files may be given up for a snapshot that was read back. A block can go bad
+/// at any time.
+const READ_BACK_TICKS: u32 = 120;
+
 /// The bytes that one slice reads.
 const SLICE_LEN: usize = 64 << 10;
 /// The bytes that the scrub reads per second while clients write, and while they do not.
@@ -49,8 +53,12 @@ pub(super) struct Scrub {
     recent: VecDeque<FileKind>,
     /// The newest snapshot, until its first check. It comes last, or frequent snapshots would keep a pass from ending.
     new_snapshot: Option<Zxid>,
-    /// The last snapshot that was read from the disk, and was sound.
-    read_back: Option<Zxid>,
+    /// The touched files that have not been read to their end ([`super::touched`]). They are in `recent` too.
+    touched: Vec<FileKind>,
+    /// Whether the next check of the guard must read those.
+    is_hurried: bool,
+    /// The snapshot that has proved sound during a shortage, and for how many more ticks that counts.
+    read_back: Option<(Zxid, u32)>,
     /// Where the log ended when the recent segments were last chosen.
     checked: Position,
     reading: Option<Reading>,
@@ -75,11 +83,20 @@ struct Pass {
 /// The file that is being read. It has a handle of its own, because opening it drops it from the page cache.
 struct Reading {
     kind: FileKind,
-    is_recent: bool,
+    reason: Reason,
     file: FileId,
     len: u64,
     verifier: Verifier,
     failure: Option<DiskError>,
+}
+
+/// Why a file is read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Reason {
+    Routine,
+    Recent,
+    /// Older files are to make room.
+    ReadBack,
 }
 
 enum Verifier {
@@ -95,6 +112,8 @@ impl Scrub {
             pass: None,
             recent: VecDeque::new(),
             new_snapshot: None,
+            touched: Vec::new(),
+            is_hurried: false,
             read_back: None,
             checked: end,
             reading: None,
@@ -111,12 +130,25 @@ impl Scrub {
         (self.new_snapshot, self.read_back) = (Some(snapshot), None);
     }
 
-    pub(super) const fn read_back(&self) -> Option<Zxid> {
-        self.read_back
+    pub(super) fn read_back(&self) -> Option<Zxid> {
+        self.read_back.map(|(zxid, _)| zxid)
     }
 
-    pub(super) const fn note_read_back(&mut self, snapshot: Option<Zxid>) {
-        self.read_back = snapshot;
+    /// Call this when the caller offers its tree, which may be its last offer.
+    pub(super) const fn hurry_touched(&mut self) {
+        self.is_hurried = true;
+    }
+
+    /// The touched files that the caller must read now, if the scrub has no time left for them.
+    pub(super) fn take_hurried(&mut self) -> Option<Vec<FileKind>> {
+        mem::take(&mut self.is_hurried).then(|| mem::take(&mut self.touched))
+    }
+
+    /// Call this when a file has been read, or need not be. One that was touched meanwhile is read again.
+    fn forget_touched(&mut self, kind: FileKind) {
+        if !self.recent.contains(&kind) {
+            self.touched.retain(|other| *other != kind);
+        }
     }
 
     /// Closes the file that is being read. No read may be in flight.
@@ -133,15 +165,19 @@ impl Scrub {
 
     pub(super) fn complete_read(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {
         let (reading, block) = self.reading.as_mut().zip(block).expect("the scrub has submitted a read");
-        match (result, &mut reading.verifier) {
-            (Ok(()), Verifier::Segment(verifier)) => verifier.feed(block.bytes()),
-            (Ok(()), Verifier::Snapshot(reader)) => reader.feed(block.bytes()),
-            (Err(error), _) => reading.failure = Some(error),
-        }
+        reading.feed(&block, result);
     }
 }
 
 impl Reading {
+    fn feed(&mut self, block: &BlockBuf, result: Result<(), DiskError>) {
+        match (result, &mut self.verifier) {
+            (Ok(()), Verifier::Segment(verifier)) => verifier.feed(block.bytes()),
+            (Ok(()), Verifier::Snapshot(reader)) => reader.feed(block.bytes()),
+            (Err(error), _) => self.failure = Some(error),
+        }
+    }
+
     /// Validates what was read. Returns the offset and the length of the next read, or `None` if the file is valid.
     fn advance(&mut self, disk: &mut dyn Disk, log_id: u64) -> Result<Option<(u64, usize)>, StorageError> {
         if let Some(error) = self.failure.take() {
@@ -166,7 +202,11 @@ impl Reading {
 impl LogCore {
     /// Chooses the files that are due, and grants the bytes for this tick.
     pub(super) fn tick_scrub(&mut self) {
-        let Some((interval, now)) = self.options.scrub_interval.zip(self.activity.now()) else { return };
+        self.scrub.read_back = self.scrub.read_back.and_then(|(zxid, ticks)| Some((zxid, ticks.checked_sub(1)?)));
+        let Some((interval, now)) = self.options.scrub_interval.zip(self.activity.now()) else {
+            self.scrub.budget = if self.scrub.touched.is_empty() { 0 } else { BUSY_RATE };
+            return;
+        };
         let recent_at = now + interval.min(RECENT_EVERY);
         let first = || Schedule { ticked_at: now, pass_at: now + interval.min(FIRST_PASS_AFTER), recent_at };
         let schedule = self.scrub.schedule.get_or_insert_with(first);
@@ -213,15 +253,19 @@ impl LogCore {
     pub(super) fn do_scrub(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let urgent =
             self.snapshots.on_disk.last().filter(|_| self.is_reading_back()).map(|&zxid| FileKind::Snapshot(zxid));
-        if let Some(kind) = urgent.filter(|&kind| self.scrub.reading.as_ref().is_none_or(|it| it.kind != kind)) {
+        if let Some(kind) = urgent.filter(|&kind| {
+            self.scrub.reading.as_ref().is_none_or(|it| it.kind != kind || it.reason != Reason::ReadBack)
+        }) {
             match (self.scrub.reading.as_ref(), &mut self.scrub.pass) {
-                (Some(interrupted), _) if interrupted.is_recent => self.scrub.recent.push_front(interrupted.kind),
+                (Some(interrupted), _) if interrupted.reason == Reason::Recent => {
+                    self.scrub.recent.push_front(interrupted.kind)
+                }
                 (Some(interrupted), Some(pass)) => pass.waiting.push_front(interrupted.kind),
                 _ => {}
             }
             self.scrub.close_file(disk);
             self.scrub.new_snapshot = None;
-            self.open_file(disk, kind, false)?;
+            self.open_file(disk, kind, Reason::ReadBack)?;
             if self.scrub.reading.is_none() {
                 // The next measurement tries again.
                 self.gauge.plan.give_up = None;
@@ -237,7 +281,7 @@ impl LogCore {
         if let Ok(Some((offset, len))) = outcome {
             self.scrub.budget = self.scrub.budget.saturating_sub(len as u64);
             match (&mut self.scrub.schedule, &mut self.scrub.pass) {
-                (Some(schedule), _) if reading.is_recent => {
+                (Some(schedule), _) if reading.reason == Reason::Recent => {
                     schedule.recent_at = schedule.recent_at + RECENT_SLICE_PAUSE
                 }
                 (_, Some(pass)) => pass.bytes += len as u64,
@@ -252,9 +296,15 @@ impl LogCore {
         let is_in_place = named == Some(disk.stat_open(reading.file)?.identity);
         disk.close(reading.file);
         self.background.use_slice();
+        self.scrub.forget_touched(reading.kind);
         if Some(reading.kind) == self.snapshots.on_disk.last().map(|&zxid| FileKind::Snapshot(zxid)) {
             let is_sound = outcome.is_ok() && is_in_place && self.has_file(reading.kind);
-            self.scrub.read_back = self.snapshots.on_disk.last().copied().filter(|_| is_sound);
+            match reading.kind {
+                FileKind::Snapshot(zxid) if is_sound && reading.reason == Reason::ReadBack => {
+                    self.scrub.read_back = Some((zxid, READ_BACK_TICKS));
+                }
+                _ => _ = self.scrub.read_back.take_if(|_| !is_sound),
+            }
             self.gauge.note_changed_files();
             self.guard.request_check();
         }
@@ -294,16 +344,21 @@ impl LogCore {
         let recent = self.scrub.recent.pop_front();
         let next = recent.or_else(|| match &mut self.scrub.pass {
             Some(pass) => pass.waiting.pop_front(),
-            None => self.scrub.new_snapshot.take().map(FileKind::Snapshot),
+            None => {
+                self.scrub.new_snapshot.take().filter(|_| self.options.scrub_interval.is_some()).map(FileKind::Snapshot)
+            }
         });
         let Some(kind) = next else { return self.finish_pass(disk) };
         if self.has_file(kind) && (recent.is_none() || self.needed_files()(kind)) {
-            self.open_file(disk, kind, recent.is_some())?;
+            self.open_file(disk, kind, if recent.is_some() { Reason::Recent } else { Reason::Routine })?;
+        }
+        if self.scrub.reading.is_none() {
+            self.scrub.forget_touched(kind);
         }
         Ok(true)
     }
 
-    fn open_file(&mut self, disk: &mut dyn Disk, kind: FileKind, is_recent: bool) -> Result<(), StorageError> {
+    fn open_file(&mut self, disk: &mut dyn Disk, kind: FileKind, reason: Reason) -> Result<(), StorageError> {
         let file = match disk.open(&kind.name()) {
             Ok(file) => file,
             // The guard deals with a lost file. Other failures, such as a lack of descriptors, are no damage.
@@ -313,6 +368,44 @@ impl LogCore {
                 return Ok(());
             }
         };
+        self.scrub.reading = Some(self.begin_reading(disk, kind, file, reason)?);
+        Ok(())
+    }
+
+    /// Reads a touched file now, until `budget` is used up. Leaves the rest to the scrub.
+    pub(super) fn begins_soundly(
+        &mut self,
+        disk: &mut dyn Disk,
+        kind: FileKind,
+        file: FileId,
+        budget: &mut u64,
+    ) -> Result<bool, DiskError> {
+        if !self.has_file(kind) {
+            return Ok(true);
+        }
+        let mut reading = self.begin_reading(disk, kind, file, Reason::Recent)?;
+        loop {
+            let Ok(wanted) = reading.advance(disk, self.log_id) else { return Ok(false) };
+            let Some((offset, len)) = wanted else { return Ok(true) };
+            if offset > 0 && *budget == 0 {
+                self.scrub.touched.push(kind);
+                self.scrub.recent.push_back(kind);
+                return Ok(true);
+            }
+            *budget = budget.saturating_sub(len as u64);
+            let mut block = BlockBuf::zeroed(len);
+            let read = read_full(disk, file, offset, block.bytes_mut());
+            reading.feed(&block, read.map(drop));
+        }
+    }
+
+    fn begin_reading(
+        &self,
+        disk: &mut dyn Disk,
+        kind: FileKind,
+        file: FileId,
+        reason: Reason,
+    ) -> Result<Reading, DiskError> {
         let len = disk.len(file)?;
         let verifier = match kind {
             FileKind::Snapshot(zxid) => Verifier::Snapshot(Box::new(SnapshotReader::of_file(kind.name(), file, zxid))),
@@ -321,8 +414,7 @@ impl LogCore {
             }
             FileKind::Marker => unreachable!("the marker holds no data"),
         };
-        self.scrub.reading = Some(Reading { kind, is_recent, file, len, verifier, failure: None });
-        Ok(())
+        Ok(Reading { kind, reason, file, len, verifier, failure: None })
     }
 
     /// Ends a pass with the files of one block, whose bytes the guard has in memory.

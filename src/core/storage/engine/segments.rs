@@ -143,6 +143,14 @@ impl Next {
         }
     }
 
+    /// The next segment, even if it is not synced yet.
+    pub(super) const fn segment(&self) -> Option<&OpenSegment> {
+        match self {
+            Self::Syncing(segment) | Self::Synced(segment) | Self::Ready(segment) => Some(segment),
+            Self::Absent => None,
+        }
+    }
+
     /// Removes and returns the next segment, even if it is not synced yet.
     pub(super) fn take(&mut self) -> Option<OpenSegment> {
         match mem::replace(self, Self::Absent) {

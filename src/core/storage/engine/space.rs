@@ -190,6 +190,10 @@ impl LogCore {
     /// Whether files are being given up. Closing abandons that.
     fn is_making_room(&self) -> bool {
         !self.is_closing()
-            && (self.is_purging() || self.is_reading_back() || self.expects_purge() || self.gauge.is_due())
+            && (self.is_purging()
+                || self.is_reading_back()
+                || self.expects_purge()
+                || self.gauge.is_due()
+                || self.gauge.awaits_trial())
     }
 }

@@ -31,7 +31,7 @@ pub(super) struct Volume {
     pub(super) for_others: u64,
     pub(super) leftovers: Files,
     pub(super) older: Files,
-    /// Whether the newest snapshot, which replaces the `older` files, was read back.
+    /// Whether the newest snapshot, which replaces the `older` files, has just been read back.
     pub(super) is_read_back: bool,
     /// The newest snapshot, and the full segments after it. Only the next snapshot can free them.
     pub(super) newest: Files,

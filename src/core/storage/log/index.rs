@@ -141,6 +141,12 @@ impl LogIndex {
         Ok(Self { log_id, segments, below, unopened, obsolete, markers, is_hot_copy })
     }
 
+    /// Reads only the marker file.
+    pub(in crate::storage) fn markers(disk: &mut dyn Disk) -> Result<Markers, StorageError> {
+        let entries = disk.list()?;
+        read_markers(disk, &entries)
+    }
+
     /// If this log began with the installation of a leader's snapshot, returns that snapshot's zxid. Such an
     /// installation makes all earlier logs obsolete. Returns `None` if the log began in any other way.
     pub fn replaced_by(&self) -> Option<Zxid> {

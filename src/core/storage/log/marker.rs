@@ -160,6 +160,25 @@ fn birth_crc(slot: &[u8]) -> u32 {
     if is_zero(birth) { 0 } else { crc32fast::hash(birth) }
 }
 
+/// What the file `has-log` says about the log in another folder: how far it was durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Witness(pub Marker);
+
+impl Witness {
+    /// Reads the content of the file, which has this `birth`. Returns `None` if it proves nothing: it is empty or damaged,
+    /// or was copied from a running server, and so perhaps later than the log.
+    pub fn read(bytes: &[u8], birth: Birth) -> Option<Self> {
+        Marker::read(bytes).newest.filter(|marker| !marker.birth.contradicts(birth)).map(Self)
+    }
+
+    /// The content of the file.
+    pub fn encode(self) -> BlockBuf {
+        let mut block = BlockBuf::zeroed(BLOCK_LEN);
+        Marker { counter: 0, ..self.0 }.encode(&mut block);
+        block
+    }
+}
+
 /// The contents of the marker file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {

@@ -238,9 +238,9 @@ impl ReplayEnd<'_> {
         if let Some(log_id) = self.index.log_id
             && log_id != marker.log_id
         {
-            if self.index.replaced_by().is_some() {
+            if self.index.replaced_by() == Some(self.at.zxid) {
                 // The marker file is left over from an older log. A leader's snapshot replaced that log, and the server
-                // crashed before it could remove the marker file.
+                // crashed before it could remove the marker file, and so before its next write.
                 repairs.obsolete.push(MARKER_NAME.to_owned());
                 return Ok(());
             }

@@ -11,11 +11,7 @@
 //! a copy can appear after a restore from backups, or if `dataLogDir` is on another device.
 //!
 //! An outdated or missing log loses the writes that the server acknowledged after the snapshot. An ensemble member
-//! therefore marks itself as recovering ([`Epochs::after_loss`]), and elections ignore its vote.
-//!
-//! The member's vote counts again once the member has received a leader's history. It also counts once all other voters
-//! have reported their histories to the member. Without this second rule, an ensemble could never elect a leader after
-//! all its members were restored from backups.
+//! therefore marks itself as recovering ([`Epochs::after_loss`]). [`super::startup`] decides whether a server may start so.
 //!
 //! This file decides which snapshot and which log to trust. `load_snapshot` and `replay_log` do the
 //! decoding, in parallel where that pays off.
@@ -65,6 +61,8 @@ pub struct Recovered {
     pub snapshot_len: u64,
     /// Whether that snapshot is fuzzy. No digests were compared then.
     pub is_fuzzy: bool,
+    /// Whether the log was copied from a server that had not shut down.
+    pub is_hot_copy: bool,
     /// The errors of newer snapshots that were skipped because they are damaged. Their changes were replayed from the
     /// log instead.
     pub skipped: Vec<StorageError>,
@@ -145,6 +143,7 @@ pub(super) fn recover_in_steps(
         snapshot,
         snapshot_len,
         is_fuzzy: start.is_fuzzy,
+        is_hot_copy: index.is_hot_copy,
         skipped,
         transactions,
         transaction_bytes,

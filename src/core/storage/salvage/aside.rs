@@ -13,6 +13,7 @@ use crate::storage::error::StorageError;
 use crate::storage::log::format::{UNSUPPORTED_VERSION, segment_sequence};
 use crate::storage::log::tail::is_zero_from;
 use crate::storage::placement::is_beside_snapshots;
+use crate::storage::recovery::Recovered;
 use crate::storage::snapshot::format::snapshot_zxid;
 
 /// What an ensemble member does about a failed recovery.
@@ -58,6 +59,18 @@ pub fn note_lost_log(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let snapshot = disk.list()?.iter().filter_map(|file| snapshot_zxid(&file.name)).max().unwrap_or_default();
     let Epochs { damaged_through, trust, .. } = saved.clone().after_damage(Zxid(snapshot.0.saturating_add(1)));
     epochs::overwrite(disk, &Epochs { damaged_through, trust, ..saved })
+}
+
+/// Saves that a member has had writes through `bound`, which its `recovered` data lacks. They may be on a volume that is not
+/// mounted, so the member treats them like damaged files.
+///
+/// # Errors
+/// If a disk operation fails.
+pub fn note_loss(disk: &mut dyn Disk, recovered: &mut Recovered, bound: Zxid) -> Result<(), StorageError> {
+    let damaged_through = recovered.epochs.damaged_through.max(bound);
+    recovered.epochs = Epochs { damaged_through, ..recovered.epochs.clone().after_loss(recovered.log.tail.end.zxid) };
+    recovered.log.epochs = None;
+    epochs::overwrite(disk, &recovered.epochs)
 }
 
 /// Whether `error` shows damage, and not a mistake such as the wrong volume or an older release.

@@ -12,6 +12,6 @@ mod source;
 #[cfg(test)]
 mod tests;
 
-pub use self::aside::{Remedy, former_log_id, note_lost_log, remedy, saved_epochs, set_aside};
+pub use self::aside::{Remedy, former_log_id, note_loss, note_lost_log, remedy, saved_epochs, set_aside};
 pub use self::rebuild::{Filled, RepairError, RepairOptions, Repaired, repair};
 pub use self::source::{LogCopy, Source};

@@ -146,8 +146,8 @@ fn restore_epochs(disk: &mut dyn Disk, repaired: &Repaired) -> Result<(), Storag
     let saved = epochs::read(disk, Zxid::ZERO)?.epochs;
     let before = copied_epochs(disk, EPOCHS_NAME).unwrap_or_else(|| Epochs::default().after_loss(Zxid::ZERO));
     let before = if repaired.is_whole { before } else { before.after_loss(repaired.last) };
-    let Epochs { accepted, configuration, .. } = saved;
-    epochs::overwrite_marked(disk, &Epochs { accepted, configuration, damaged_through: Zxid::ZERO, ..before })
+    let Epochs { accepted, configuration, voters, .. } = saved;
+    epochs::overwrite_marked(disk, &Epochs { accepted, configuration, voters, damaged_through: Zxid::ZERO, ..before })
 }
 
 /// Builds the state in memory.

@@ -4,19 +4,28 @@ use super::Standing::{AwaitsData, Saved, Vouched};
 use super::Step::*;
 use super::*;
 use crate::ids::{Epoch, HistoryId, Zxid};
+use crate::storage::apache::import_record::{Decision, FolderSummary};
 use crate::storage::intent::Promise;
 use crate::storage::timeline::Plan;
 use crate::wire::trust::Trust;
 
 fn comparison(decision: Decision) -> Box<Comparison> {
     let apache = FolderSummary { accepted: None, current: None, snapshot: Zxid(1), log_end: None, stamps: None };
-    Box::new(Comparison { decision, apache, own: None, is_outdated: false, is_guarded: false, lone_file: None })
+    Box::new(Comparison {
+        decision,
+        apache,
+        own: None,
+        is_noted: false,
+        is_outdated: false,
+        is_guarded: false,
+        lone_file: None,
+    })
 }
 
 /// Plans the start that these words describe. A word without another meaning is a file in `zoo-1`.
 fn plan_for(words: &str) -> Result<Vec<Step>, Refusal> {
     let mut survey = Survey { apache: Apache::Settled, epochs: Some(Epochs::default()), ..Survey::default() };
-    let mut policy = Policy { role: Role::Standalone, may_start_empty: true, has_archive: false };
+    let mut policy = Policy { role: Role::Standalone, members: None, may_start_empty: true, has_archive: false };
     let followed = Epochs { accepted: Epoch(2), current: Epoch(2), ..Epochs::default() };
     for word in words.split_whitespace() {
         match (word, &mut survey.apache) {

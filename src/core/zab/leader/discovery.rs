@@ -311,6 +311,7 @@ impl Leader {
             candidate: self.options.my_id,
             position: self.discovery.summary,
             damaged_through: self.options.damaged_through,
+            former: self.options.former_voters.as_ref(),
             answered,
             ahead,
             recovering: &self.discovery.recovering,

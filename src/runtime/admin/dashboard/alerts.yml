@@ -242,7 +242,7 @@ groups:
         # The sum keeps one alert firing while the disk goes from nearly full to full.
         expr: >-
           sum without (warning, state)
-          (zoo:server:warning{warning=~"disk_low|disk_full"} or zoo:server:state{state="disk_full"}) > 0
+          (zoo:server:warning{warning=~"disk_low|disk_full|inodes_low"} or zoo:server:state{state="disk_full"}) > 0
         for: 5m
         labels:
           severity: warning

@@ -27,6 +27,8 @@ pub enum Warning {
     DiskFull,
     /// A file system of the server [is nearly full](Space::is_low).
     DiskLow,
+    /// The file system of the log or the snapshots can hardly take more files.
+    InodesLow,
     /// The disk has stalled several times in the last minutes.
     DiskSlow,
     /// The server would refuse new data if it were the leader.
@@ -66,9 +68,10 @@ pub enum Warning {
 
 impl Warning {
     /// All warnings that a server can report about itself.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::DiskFull,
         Self::DiskLow,
+        Self::InodesLow,
         Self::DiskSlow,
         Self::MemoryLow,
         Self::TreeDiffered,
@@ -136,6 +139,11 @@ impl Warning {
         match self {
             Self::DiskFull => ("disk_full", "the disk is full", FREE_DISK_SPACE),
             Self::DiskLow => ("disk_low", "the disk is nearly full", FREE_DISK_SPACE),
+            Self::InodesLow => (
+                "inodes_low",
+                "the file system has few or no inodes left",
+                "Remove small files of other programs from the volumes of dataDir and dataLogDir. `df -i` shows the inodes.",
+            ),
             Self::DiskSlow => (
                 "disk_slow",
                 "the disk stalls repeatedly",

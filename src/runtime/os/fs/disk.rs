@@ -92,16 +92,15 @@ pub use self::error::OpenError;
 pub use self::folder::{Durability, Options};
 pub use self::lock::{FolderLock, LOCK_FILE};
 use zoo_core::storage::disk::{
-    BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
-    UNDER_WAY_MAX,
+    BLOCK_LEN, BlockBuf, Completion, Dating, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
+    Took, UNDER_WAY_MAX,
 };
 use zoo_core::storage::is_beside_snapshots;
 use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::log::segment_sequence;
 
-pub(super) use self::folder::file_stat;
-pub(crate) use self::folder::is_same;
 use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, reserve, write_in_place};
+pub(crate) use self::folder::{file_stat, is_same};
 use self::queue::{CALL_LEN_MAX, Queue};
 use crate::os::executor::bell::Bell;
 use crate::os::executor::inbox::Doorbell;
@@ -575,7 +574,7 @@ impl Disk for DataDisk {
 
     fn free_bytes_for_snapshots(&mut self) -> Option<u64> {
         let [log, snapshots] = &self.folders[..] else { return None };
-        (log.device != snapshots.device).then(|| free_bytes(snapshots.directory()))
+        log.free_bytes_apart(snapshots)
     }
 
     fn is_in_memory(&self) -> bool {
@@ -598,6 +597,10 @@ impl Disk for DataDisk {
 
     fn is_shared(&mut self, file: FileId) -> bool {
         !folder::is_private(&self.file(file).file)
+    }
+
+    fn date_after(&mut self, name: &str, time: i64, dating: Dating) -> bool {
+        folder::date_after(&self.path(name), time, dating)
     }
 
     fn has_directory_changed(&mut self) -> bool {

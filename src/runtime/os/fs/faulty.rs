@@ -8,7 +8,7 @@ use std::thread;
 use std::time::Duration;
 
 use zoo_core::storage::disk::{
-    Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
+    Completion, Dating, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation, Took,
 };
 
 /// The fault to inject, parsed from `KIND:N`. For example, `write:100` makes writes fail with EIO, starting with the
@@ -159,6 +159,10 @@ impl<D: Disk> Disk for FaultyDisk<D> {
 
     fn is_shared(&mut self, file: FileId) -> bool {
         self.disk.is_shared(file)
+    }
+
+    fn date_after(&mut self, name: &str, time: i64, dating: Dating) -> bool {
+        self.disk.date_after(name, time, dating)
     }
 
     fn has_directory_changed(&mut self) -> bool {

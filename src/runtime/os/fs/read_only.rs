@@ -10,6 +10,7 @@ use rustix::fs::{OFlags, fcntl_setfl};
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
 };
+use zoo_core::storage::is_beside_snapshots;
 
 use super::disk::file_stat;
 
@@ -21,6 +22,8 @@ const HELD_FILES_MAX: usize = 400;
 /// A folder that can only be read.
 pub struct ReadOnlyFolder {
     folder: PathBuf,
+    /// The folder of the snapshots and the files beside them, if that is another one.
+    snapshots: Option<PathBuf>,
     may_be_missing: bool,
     /// The aligned buffer of a folder that bypasses the page cache.
     uncached: Option<BlockBuf>,
@@ -32,7 +35,14 @@ pub struct ReadOnlyFolder {
 impl ReadOnlyFolder {
     /// Gives read-only access to `folder`, which holds log segments or snapshots.
     pub fn new(folder: &Path) -> Self {
-        Self { folder: folder.to_owned(), may_be_missing: false, uncached: None, held: Vec::new(), open: Vec::new() }
+        Self {
+            folder: folder.to_owned(),
+            snapshots: None,
+            may_be_missing: false,
+            uncached: None,
+            held: Vec::new(),
+            open: Vec::new(),
+        }
     }
 
     /// Like `new`, but a missing folder is treated as empty.
@@ -44,6 +54,16 @@ impl ReadOnlyFolder {
     /// evict the cached pages of the current segment.
     pub fn uncached(folder: &Path) -> Self {
         Self { uncached: Some(BlockBuf::zeroed(0)), ..Self::new(folder) }
+    }
+
+    /// Takes the snapshots and the files beside them from another `folder`, as a server with a `dataLogDir` does.
+    #[must_use]
+    pub fn with_snapshots_in(self, folder: &Path) -> Self {
+        Self { snapshots: Some(folder.to_owned()), ..self }
+    }
+
+    fn folder_of(&self, name: &str) -> &Path {
+        self.snapshots.as_ref().filter(|_| is_beside_snapshots(name)).unwrap_or(&self.folder)
     }
 
     /// Opens the present files, so that they stay readable when the server purges them. From now on, the folder lists only
@@ -67,13 +87,41 @@ impl ReadOnlyFolder {
     }
 
     fn open_file(&self, name: &str) -> Result<File, DiskError> {
-        let path = self.folder.join(name);
+        let path = self.folder_of(name).join(name);
         let open_direct = |_| OpenOptions::new().read(true).custom_flags(libc::O_DIRECT).open(&path).ok();
         let file = match self.held.iter().find(|(entry, _)| entry.name == name) {
             Some((_, Some(file))) => file.try_clone(),
             _ => self.uncached.as_ref().and_then(open_direct).map_or_else(|| File::open(&path), Ok),
         };
         file.map_err(|error| failed("open", name, 0, &error))
+    }
+
+    fn list_folder(&self, folder: &Path) -> Result<Vec<FileEntry>, DiskError> {
+        let of_folder = |error: io::Error| failed("listing", &folder.display().to_string(), 0, &error);
+        let mut entries = Vec::new();
+        // Do not treat a dangling symbolic link as an empty folder: it may point to a volume that is not mounted.
+        let may_be_missing = self.may_be_missing && !folder.is_symlink();
+        let found = match fs::read_dir(folder) {
+            Err(error) if may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
+            found => found.map_err(of_folder)?,
+        };
+        for entry in found {
+            let entry = entry.map_err(of_folder)?;
+            match fs::metadata(entry.path()) {
+                Ok(metadata) if metadata.is_file() => {
+                    entries.push(FileEntry {
+                        name: entry.file_name().to_string_lossy().into_owned(),
+                        len: metadata.len(),
+                    });
+                }
+                Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
+                    return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
+                }
+                // Skip the entry. A running server may have removed the file since the folder was listed.
+                Ok(_) | Err(_) => {}
+            }
+        }
+        Ok(entries)
     }
 
     fn file(&self, file: FileId) -> (&str, &File) {
@@ -118,29 +166,9 @@ impl Disk for ReadOnlyFolder {
         if !self.held.is_empty() {
             return Ok(self.held.iter().map(|(entry, _)| entry.clone()).collect());
         }
-        let of_folder = |error: io::Error| failed("listing", &self.folder.display().to_string(), 0, &error);
         let mut entries = Vec::new();
-        // Do not treat a dangling symbolic link as an empty folder: it may point to a volume that is not mounted.
-        let may_be_missing = self.may_be_missing && !self.folder.is_symlink();
-        let found = match fs::read_dir(&self.folder) {
-            Err(error) if may_be_missing && error.kind() == io::ErrorKind::NotFound => return Ok(entries),
-            found => found.map_err(of_folder)?,
-        };
-        for entry in found {
-            let entry = entry.map_err(of_folder)?;
-            match fs::metadata(entry.path()) {
-                Ok(metadata) if metadata.is_file() => {
-                    entries.push(FileEntry {
-                        name: entry.file_name().to_string_lossy().into_owned(),
-                        len: metadata.len(),
-                    });
-                }
-                Err(error) if error.kind() != io::ErrorKind::NotFound || entry.path().is_symlink() => {
-                    return Err(failed("stat", &entry.file_name().to_string_lossy(), 0, &error));
-                }
-                // Skip the entry. A running server may have removed the file since the folder was listed.
-                Ok(_) | Err(_) => {}
-            }
+        for folder in std::iter::once(&self.folder).chain(&self.snapshots) {
+            entries.extend(self.list_folder(folder)?.into_iter().filter(|entry| self.folder_of(&entry.name) == folder));
         }
         Ok(entries)
     }
@@ -162,7 +190,7 @@ impl Disk for ReadOnlyFolder {
     }
 
     fn stat(&mut self, name: &str) -> Option<FileStat> {
-        fs::metadata(self.folder.join(name)).ok().as_ref().map(file_stat)
+        fs::metadata(self.folder_of(name).join(name)).ok().as_ref().map(file_stat)
     }
 
     fn truncate(&mut self, file: FileId, _len: u64) -> Result<(), DiskError> {

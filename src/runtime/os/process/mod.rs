@@ -125,6 +125,11 @@ pub fn disk_space(folder: &Path) -> Option<(u64, u64)> {
     rustix::fs::statvfs(folder).ok().map(free_and_total)
 }
 
+/// The number of further files that the file system of `folder` can have, and its limit. `None` if it has no fixed one.
+pub fn inodes(folder: &Path) -> Option<(u64, u64)> {
+    rustix::fs::statvfs(folder).ok().filter(|found| found.f_files > 0).map(|found| (found.f_favail, found.f_files))
+}
+
 /// Like [`disk_space`], for an open file or folder.
 pub(super) fn disk_space_of(file: &fs::File) -> io::Result<(u64, u64)> {
     Ok(free_and_total(rustix::fs::fstatvfs(file)?))

@@ -596,7 +596,8 @@ impl Following {
             trust::note_history(cx);
         }
         let lineage = Some(self.zab.lineage().clone());
-        cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
+        let voters = current.and_then(|_| cx.configurations.saved_voters());
+        cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, voters, ..EpochChange::default() });
         // Our leaders forget a learner's acknowledgments when it reconnects, so the committed history is enough.
         if current == Some(self.zab.epoch()) && !self.zab.has_apache_leader() && trust::current(cx) > Trust::Empty {
             trust::enter(cx, Trust::Complete);

@@ -26,7 +26,7 @@ use crate::replica::event::{Action, Event, LinkId};
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::{reconfig_common, trust};
 use crate::replica::message::{CloseReason, ConnectionId, EnsembleReport, LearnerReport, ServingState};
-use crate::replica::primary::{self, CloseQueue, CloseRequester, Primary};
+use crate::replica::primary::{self, Admission, Arrival, CloseQueue, CloseRequester, Primary};
 use crate::session::{Hold, Owner, SessionError};
 use crate::storage::engine::Command;
 use crate::storage::epochs::EpochChange;
@@ -541,7 +541,9 @@ impl Leading {
                     trust::enter(cx, Trust::Complete);
                 }
                 let lineage = current.map(|_| self.zab.lineage());
-                cx.disk.save_epochs(cx.common, EpochChange { accepted, current, lineage, ..EpochChange::default() });
+                let voters = current.and_then(|_| cx.configurations.saved_voters());
+                let change = EpochChange { accepted, current, lineage, voters, ..EpochChange::default() };
+                cx.disk.save_epochs(cx.common, change);
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
             LeaderAction::SendRun { link, run } => self.links.send_run(link, &run),
@@ -682,7 +684,7 @@ impl Leading {
         request: ClientRequest,
     ) -> Step {
         let must_hold = self.must_hold();
-        let is_ready = || !self.is_established() || primary::can_handle_now(cx.common, bodies, &request);
+        let is_ready = || !self.is_established() || !primary::must_wait(cx.common, bodies, &request);
         if !must_hold && !self.stalled.has_origin(Origin::Shards) && is_ready() {
             return self.process_local(cx, bodies, request);
         }
@@ -696,7 +698,7 @@ impl Leading {
     /// is full, the request waits for the next leader.
     fn handle_forwarded(&mut self, cx: &mut Context<'_>, link: LinkId, mut learner: LearnerRequest) -> Step {
         let must_hold = self.must_hold();
-        let is_ready = || !self.is_established() || primary::can_handle_forwarded(cx.common, &learner.as_request());
+        let is_ready = || !self.is_established() || may_go_on(cx.common, &learner);
         if !must_hold && !self.stalled.has_origin(Origin::Learner(link)) && is_ready() {
             return self.process_forwarded(cx, link, &learner);
         }
@@ -737,8 +739,8 @@ impl Leading {
         while !self.must_hold()
             && let Some(stalled) = self.stalled.pop_if(|stalled| match stalled {
                 _ if !is_established => true,
-                Stalled::Local(bodies, request) => primary::can_handle_now(cx.common, bodies, request),
-                Stalled::Forwarded(_, learner) => primary::can_handle_forwarded(cx.common, &learner.as_request()),
+                Stalled::Local(bodies, request) => !primary::must_wait(cx.common, bodies, request),
+                Stalled::Forwarded(_, learner) => may_go_on(cx.common, learner),
             })
         {
             match stalled {
@@ -792,7 +794,7 @@ impl Leading {
             self.zab.sync_request(Some(link), cx.common.pipeline().zxid());
             return Ok(());
         }
-        if primary::must_refuse(cx.common, &request) {
+        if primary::is_refused(cx.common, &request) {
             cx.common.count(Counter::RequestsRefused, 1);
             primary::transact_unanswered(self, cx.common, |pipeline, sink| {
                 pipeline.refuse_forwarded(now.wall, &request, sink)
@@ -901,7 +903,13 @@ fn may_be_elsewhere(owner: Option<Owner>) -> bool {
 /// Whether resuming the session on this leader needs a move record, for which the log has no space.
 fn lacks_space_to_move(common: &Common, session: SessionId) -> bool {
     let sessions = common.pipeline().sessions();
-    sessions.is_live(session) && may_be_elsewhere(sessions.owner(session)) && !primary::has_space_for_session(common)
+    let moves = sessions.is_live(session) && may_be_elsewhere(sessions.owner(session));
+    moves && primary::admit(common, Arrival::Resume { moves }) != Admission::Go
+}
+
+/// Whether a learner's request need not wait, be it only to be refused.
+fn may_go_on(common: &Common, learner: &LearnerRequest) -> bool {
+    primary::admit(common, Arrival::Forwarded(&learner.as_request())) != Admission::Wait
 }
 
 impl Primary for Leading {

@@ -104,6 +104,7 @@ impl Rules {
             damaged_through,
             answered: &answered.ids(),
             ahead: &ahead.ids(),
+            former: None,
             recovering: &(&(answered | ahead).ids() - &complete.ids()),
         });
         self.verdicts.write().unwrap().insert((discovery, proposal), verdict);

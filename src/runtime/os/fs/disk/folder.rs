@@ -7,9 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use rustix::fs::{Advice, FallocateFlags, IFlags, fadvise, fallocate, ioctl_getflags, ioctl_setflags};
+use rustix::fs::{
+    Advice, AtFlags, CWD, FallocateFlags, IFlags, Timespec, Timestamps, UTIME_OMIT, fadvise, fallocate, ioctl_getflags,
+    ioctl_setflags, utimensat,
+};
 use rustix::io::{Errno, retry_on_intr};
-use zoo_core::storage::disk::{Birth, DiskError, FileStat};
+use zoo_core::storage::disk::{Birth, Dating, DiskError, FileStat};
 
 use super::disk_error;
 use super::error::OpenError;
@@ -204,11 +207,44 @@ pub(super) fn is_private(file: &File) -> bool {
     file.metadata().is_ok_and(|metadata| metadata.nlink() <= 1) && is_sole_opener(file)
 }
 
-pub(in crate::os) fn file_stat(metadata: &Metadata) -> FileStat {
+pub(crate) fn file_stat(metadata: &Metadata) -> FileStat {
     let modified = metadata.mtime().wrapping_mul(1_000_000_000).wrapping_add(metadata.mtime_nsec());
     let created = metadata.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let birth = Birth { inode: metadata.ino(), time: created.map_or(0, |time| time.as_nanos() as u64) };
-    FileStat { identity: (metadata.dev(), metadata.ino()), modified, birth }
+    FileStat { identity: (metadata.dev(), metadata.ino()), modified, birth, is_linked: metadata.nlink() > 1 }
+}
+
+/// See [`Disk::date_after`](zoo_core::storage::disk::Disk::date_after).
+pub(super) fn date_after(path: &Path, time: i64, dating: Dating) -> bool {
+    let next = time.div_euclid(1_000_000_000) + 1;
+    let now = crate::os::clock::wall().0.div_euclid(1000);
+    // If the file is further ahead, the clock has been set back, or is not the file system's.
+    if dating == Dating::InTime && (now + 1..now + 3).contains(&next) {
+        return false;
+    }
+    let last_modification = Timespec { tv_sec: next.max(now), tv_nsec: 0 };
+    let times = Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification };
+    // Only the owner may do that.
+    let _ = utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);
+    true
+}
+
+impl LockedFolder {
+    /// The free space of `other`, if it is proved to be on another volume. The subvolumes of btrfs and the datasets of ZFS
+    /// have device numbers of their own, but draw on one pool.
+    pub(super) fn free_bytes_apart(&self, other: &Self) -> Option<u64> {
+        const TOLERANCE: u64 = 1 << 20;
+        if self.device == other.device {
+            return None;
+        }
+        let is_own_volume = |folder: &Self| libc::major(folder.device) != 0;
+        let is_certain =
+            is_own_volume(self) && is_own_volume(other) || is_tmpfs(self.directory()) || is_tmpfs(other.directory());
+        // Other programs write meanwhile.
+        let [before, theirs, after] = [self, other, self].map(|folder| free_bytes(folder.directory()));
+        let ours = before.min(after).saturating_sub(TOLERANCE)..=before.max(after).saturating_add(TOLERANCE);
+        (is_certain || !ours.contains(&theirs)).then_some(theirs)
+    }
 }
 
 /// The length of a file. Unlike `stat`, this does not read the modification time, which would make the next write
