@@ -67,7 +67,8 @@ impl World {
             archive.archivers.insert(server, Thread { life: own.life, archiver, committed: None });
         }
         let thread = archive.archivers.get_mut(&server).expect("it was just inserted");
-        thread.committed = process.replica.committed().or_else(|| thread.committed.take());
+        thread.committed =
+            process.replica.committed(own.clock.now(self.now).instant).or_else(|| thread.committed.take());
         archive.lacks_ids |= self.plan.is_ensemble()
             && thread.committed.as_ref().is_some_and(|it| it.lineage.origin() == HistoryId::UNKNOWN);
         if self.is_faulty && (self.now < archive.away_until || self.plan.volume.is_some_and(|it| it.lacks_store)) {

@@ -109,7 +109,7 @@ impl Replica {
         if let Mode::Member(member) = &mut self.mode {
             member.drive(&mut self.common);
         }
-        if may_be_due && self.committed().is_some() {
+        if may_be_due && self.serves_commits() {
             self.common.snapshot_if_due();
         }
     }
@@ -299,7 +299,7 @@ impl Replica {
             QueryKind::Transfer(transfer) => report.transfer_refused = self.transfer(now, transfer).err(),
             QueryKind::ResetStats => queries::reset(&mut self.common),
             // The server may have stopped serving since the command arrived.
-            QueryKind::Snapshot if self.committed().is_some() => self.common.snapshot_now(),
+            QueryKind::Snapshot if self.serves_commits() => self.common.snapshot_now(),
             _ => {}
         }
         report
@@ -359,17 +359,22 @@ impl Replica {
     }
 
     /// How much of the history may be archived. `None` while a member does not serve, because its published version may
-    /// then be uncommitted.
-    pub fn committed(&self) -> Option<Committed> {
+    /// then be uncommitted. `now` must not be ahead of the clock.
+    pub fn committed(&self, now: Instant) -> Option<Committed> {
         let zxid = self.common.published().zxid().min(self.common.log_durable());
         let lineage = self.member().map(Member::lineage).unwrap_or_default();
-        let is_serving = !matches!(self.serving_state(), ServingState::Looking | ServingState::ReadOnly);
-        is_serving.then_some(Committed { zxid, lineage })
+        let ordered_at = self.member().map_or(Some(now), Member::confirmed_at);
+        let whole_at = ordered_at.filter(|_| zxid >= self.common.log_end().max(self.common.published().zxid()));
+        self.serves_commits().then_some(Committed { zxid, lineage, whole_at })
+    }
+
+    fn serves_commits(&self) -> bool {
+        !matches!(self.serving_state(), ServingState::Looking | ServingState::ReadOnly)
     }
 
     /// What a member had committed when it last stopped serving. `None` while it serves.
     pub fn committed_earlier(&self) -> Option<Zxid> {
-        let member = self.member().filter(|_| self.committed().is_none())?;
+        let member = self.member().filter(|_| !self.serves_commits())?;
         Some(member.committed().min(self.common.log_durable()))
     }
 

@@ -61,7 +61,7 @@ impl Exchange {
             options: options.backup.clone()?,
             log_folder: options.log_folder.clone(),
             snapshot_folder: options.snapshot_folder.clone(),
-            committed: Mutex::new(replica.committed()),
+            committed: Mutex::new(replica.committed(clock::now())),
             wants_snapshot: AtomicBool::new(false),
             needs_after: AtomicI64::new(0),
             needs_snapshot: AtomicI64::new(-1),
@@ -73,7 +73,7 @@ impl Exchange {
     /// Only the last meeting waits for the lock, because the archiver's low priority can make that long.
     pub(super) fn meet_replica(&self, replica: &mut Replica, is_last: bool) {
         if let Some(mut shared) = if is_last { self.committed.lock().ok() } else { self.committed.try_lock().ok() } {
-            *shared = replica.committed().or_else(|| shared.take());
+            *shared = replica.committed(clock::now()).or_else(|| shared.take());
             if let Some((shared, earlier)) = shared.as_mut().zip(replica.committed_earlier()) {
                 shared.zxid = shared.zxid.max(earlier);
             }
@@ -302,7 +302,13 @@ impl Runner {
             Some(error @ ArchiveError::Store(_)) => {
                 tracing::warn!(target: "backup", %error, lag_s, advice = error.advice(), "cannot reach or use the store, retrying");
             }
-            Some(error) if error.is_damage() || matches!(error, ArchiveError::Lost(_) | ArchiveError::Vanished(_)) => {
+            Some(error)
+                if error.is_damage()
+                    || matches!(
+                        error,
+                        ArchiveError::Lost(_) | ArchiveError::Vanished(_) | ArchiveError::Disputed(_)
+                    ) =>
+            {
                 tracing::error!(target: "backup", %error, lag_s, advice = error.advice(), "the backup is not intact");
             }
             Some(ArchiveError::AwaitsWrite(zxid)) => {

@@ -32,6 +32,8 @@ struct Client {
     objects: Clients,
     /// Whether the bucket has taken an upload only with a checksum.
     needs_checksum: AtomicBool,
+    /// Whether the service has said that it has no conditional writes.
+    lacks_conditions: AtomicBool,
     /// Runs on the calling thread. Only name lookups get other threads.
     runtime: Runtime,
 }
@@ -46,15 +48,30 @@ impl std::fmt::Debug for Client {
 impl Client {
     async fn put(&self, path: &Path, bytes: &Bytes) -> Result<(), Error> {
         let Clients { plain, summing } = &self.objects;
-        let Some(summing) = summing else { return put(&**plain, path, bytes).await };
+        let Some(summing) = summing else { return self.put_with(&**plain, path, bytes).await };
         if !self.needs_checksum.load(Ordering::Relaxed) {
-            match put(&**plain, path, bytes).await {
+            match self.put_with(&**plain, path, bytes).await {
                 // The services have different error codes for a missing checksum.
                 Err(error) if error.to_string().contains("400 Bad Request") => {}
                 result => return result,
             }
         }
-        put(&**summing, path, bytes).await.inspect(|()| self.needs_checksum.store(true, Ordering::Relaxed))
+        self.put_with(&**summing, path, bytes).await.inspect(|()| self.needs_checksum.store(true, Ordering::Relaxed))
+    }
+
+    /// Without conditional writes, this may overwrite an object. The archiver's test then refuses an ensemble.
+    async fn put_with(&self, objects: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> Result<(), Error> {
+        if !self.lacks_conditions.load(Ordering::Relaxed) {
+            match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
+                // The operator has set `AWS_CONDITIONAL_PUT=disabled`.
+                Err(Error::NotImplemented { .. }) => {}
+                Err(error) if error.to_string().contains("501 Not Implemented") => {}
+                result => return result.map(drop),
+            }
+        }
+        objects.put(path, bytes.clone().into()).await?;
+        self.lacks_conditions.store(true, Ordering::Relaxed);
+        Ok(())
     }
 }
 
@@ -71,7 +88,8 @@ impl BucketStore {
         let objects = self.cloud.clients(&self.bucket)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        Ok(client.insert(Arc::new(Client { objects, needs_checksum: AtomicBool::new(false), runtime })).clone())
+        let built = Client { objects, needs_checksum: false.into(), lacks_conditions: false.into(), runtime };
+        Ok(client.insert(Arc::new(built)).clone())
     }
 
     fn path(&self, name: &str) -> Path {
@@ -124,14 +142,6 @@ async fn read(objects: &dyn ObjectStore, path: &Path, len_max: usize) -> Result<
         // An empty object has no first byte. `object_store` reveals the status only in the text.
         Err(error) if error.to_string().contains("416 Range Not Satisfiable") => Ok(Some(ObjectStart::default())),
         Err(error) => Err(error),
-    }
-}
-
-async fn put(objects: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> Result<(), Error> {
-    match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
-        // The operator has set `AWS_CONDITIONAL_PUT=disabled`. The archiver's test then refuses an ensemble.
-        Err(Error::NotImplemented { .. }) => objects.put(path, bytes.clone().into()).await.map(drop),
-        result => result.map(drop),
     }
 }
 

@@ -4,7 +4,6 @@
 //! which checks nothing and skips a value that is not UTF-8.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use hyper::header::{HeaderMap, HeaderName, HeaderValue};
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, Checksum};
@@ -14,12 +13,10 @@ use object_store::{ClientOptions, Error, ObjectStore, RetryConfig};
 use zoo_runtime::os::process::variables;
 
 use super::form::Form;
-use super::transport::Connector;
+use super::transport::{Connector, RETRY_TIME_MAX};
 
 /// How often a request is repeated. The pauses grow from 100 ms. The archiver has longer pauses of its own.
 pub(super) const RETRIES_MAX: usize = 5;
-/// No request is repeated after this time.
-const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The clients of one bucket.
 pub(super) struct Clients {

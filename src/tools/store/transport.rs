@@ -5,7 +5,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use http_body_util::BodyExt;
+use hyper::StatusCode;
 use hyper::body::Incoming;
+use hyper::header::RETRY_AFTER;
 use hyper_rustls::{ConfigBuilderExt, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector as TcpConnector;
@@ -16,8 +18,13 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use regex_lite::Regex;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, timeout};
 
+/// No request is repeated after this time.
+pub(super) const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
+/// The pauses of a throttled request double between these two, unless the store asks for longer ones.
+const THROTTLE_PAUSE_MIN: Duration = Duration::from_millis(100);
+const THROTTLE_PAUSE_MAX: Duration = Duration::from_secs(4);
 const CONNECT_TIME_MAX: Duration = Duration::from_secs(5);
 /// How long the store may be silent before a response, or within one.
 const SILENCE_MAX: Duration = Duration::from_secs(20);
@@ -71,7 +78,6 @@ struct Transport {
 
 #[async_trait::async_trait]
 impl HttpService for Transport {
-    /// Reads the whole response, so that `object_store` also repeats a request whose response is cut off.
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let has_tls = request.uri().scheme_str() == Some("https");
         if !has_tls && !self.allows_http {
@@ -83,14 +89,55 @@ impl HttpService for Transport {
                         SSL_CERT_DIR";
             return Err(failure(HttpErrorKind::Unknown, text));
         }
+        let throttle_ends = Instant::now() + RETRY_TIME_MAX;
+        let mut pause = THROTTLE_PAUSE_MIN;
+        loop {
+            let response = self.send(request.clone()).await?;
+            if !matches!(response.status(), StatusCode::SERVICE_UNAVAILABLE | StatusCode::TOO_MANY_REQUESTS) {
+                return Ok(response);
+            }
+            // `object_store` would give up after a second, and does not read the header.
+            let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
+            let left = throttle_ends.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Ok(response);
+            }
+            sleep(pause.max(Duration::from_secs(asked.unwrap_or(0))).min(left)).await;
+            pause = THROTTLE_PAUSE_MAX.min(2 * pause);
+        }
+    }
+}
+
+impl Transport {
+    /// Reads the whole response, so that `object_store` also repeats a request whose response is cut off.
+    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let is_listing = request.uri().query().is_some_and(|query| query.split('&').any(|pair| pair == "list-type=2"));
         let upload_time = Duration::from_secs((request.body().content_length() / UPLOAD_SPEED_MIN) as u64);
         let response = timeout(SILENCE_MAX + upload_time, self.client.request(request)).await.map_err(|_| silent())?;
         // Every request of the archive can be repeated, so it does not matter whether the store has received it.
         let (head, body) = response.map_err(|error| HttpError::new(HttpErrorKind::Request, error))?.into_parts();
         let body = collect(body, self.connector.response_len_max).await?;
         let body = if head.status.is_success() { body } else { only_code(&body) };
+        if is_listing && is_dead_end(&body) {
+            let text =
+                "the store has cut off a listing, and gives no token for the rest; it must support ListObjectsV2";
+            return Err(failure(HttpErrorKind::Decode, text));
+        }
         Ok(HttpResponse::from_parts(head, body.into()))
     }
+}
+
+/// Whether a page of a listing says that it is not the last, but not how to get the next. `object_store` reads only the token,
+/// so it would take the page for the whole listing.
+fn is_dead_end(page: &[u8]) -> bool {
+    static CUT: LazyLock<Regex> = LazyLock::new(|| pattern(r"(?i)<(?:\w+:)?IsTruncated>\s*(?:true|1)\s*<"));
+    static TOKEN: LazyLock<Regex> = LazyLock::new(|| pattern(r"<(?:\w+:)?NextContinuationToken>\s*(?:[^<\s]|<!)"));
+    let page = String::from_utf8_lossy(page);
+    CUT.is_match(&page) && !TOKEN.is_match(&page)
+}
+
+fn pattern(text: &str) -> Regex {
+    Regex::new(text).expect("the pattern is valid")
 }
 
 /// Reduces an error page to the service's code for the error. The rest may repeat the request, and so its secrets, in any
@@ -99,7 +146,7 @@ fn only_code(page: &[u8]) -> Vec<u8> {
     // XML has the codes of the stores, and JSON those of the services that issue tokens.
     static CODE: LazyLock<Regex> = LazyLock::new(|| {
         let word = "((?:[A-Z]{0,4}[._]?[A-Z]?[a-z]{1,16}(?:SHA256|MD5)?){1,10}[A-Z]{0,4})";
-        Regex::new(&format!(r#"<Code>{word}</Code>|"(?:error|reason)"\s*:\s*"{word}""#)).expect("the pattern is valid")
+        pattern(&format!(r#"<Code>{word}</Code>|"(?:error|reason)"\s*:\s*"{word}""#))
     });
     let start = String::from_utf8_lossy(&page[..page.len().min(CODE_SEARCH_LEN)]);
     let code = CODE.captures(&start).and_then(|found| found.get(1).or_else(|| found.get(2)));
@@ -120,8 +167,9 @@ async fn collect(mut body: Incoming, len_max: usize) -> Result<Vec<u8>, HttpErro
     Ok(bytes)
 }
 
+/// With the kind `Timeout`, a write would not be repeated.
 fn silent() -> HttpError {
-    failure(HttpErrorKind::Timeout, "no response in time")
+    failure(HttpErrorKind::Request, "no response in time")
 }
 
 fn failure(kind: HttpErrorKind, text: &str) -> HttpError {
@@ -131,6 +179,19 @@ fn failure(kind: HttpErrorKind, text: &str) -> HttpError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_listing_that_is_cut_off_needs_a_token() {
+        for (page, expected) in [
+            ("<IsTruncated>true</IsTruncated><NextMarker>a</NextMarker>", true),
+            ("<NextContinuationToken></NextContinuationToken><IsTruncated> true </IsTruncated>", true),
+            ("<NextContinuationToken/><IsTruncated>True</IsTruncated>", true),
+            ("<IsTruncated>true</IsTruncated><NextContinuationToken>a</NextContinuationToken>", false),
+            ("<IsTruncated>false</IsTruncated><Key>&lt;IsTruncated&gt;true&lt;</Key>", false),
+        ] {
+            assert_eq!(is_dead_end(page.as_bytes()), expected, "{page}");
+        }
+    }
 
     #[test]
     fn only_the_code_of_an_error_page_is_kept() {

@@ -420,6 +420,11 @@ impl Member {
         self.lease.until()
     }
 
+    /// When a quorum last confirmed that this member leads.
+    pub(crate) fn confirmed_at(&self) -> Option<Instant> {
+        self.leading()?.confirmed_at()
+    }
+
     pub(crate) fn is_drained(&self, common: &Common) -> bool {
         self.leading().is_none_or(|leading| leading.is_drained(common))
     }

@@ -65,7 +65,8 @@ fn log(cx: &Context<'_>, trust: Trust) {
             "this member has diverged: it has committed writes that the ensemble lacks, for example from before a \
              restore. It keeps them, and neither votes nor serves. To take the ensemble's data: stop this member, run \
              `zoo-server discard` with its zoo.cfg, and start it. To keep this member's data: stop all members, discard \
-             the data of the others, create the file `initialize` in this member's dataDir, and start it first"
+             the data of the others, create the file `initialize` in this member's dataDir, and start it first. If the \
+             members were restored from copies of different times, the newest copy has the most writes"
         ),
     }
 }

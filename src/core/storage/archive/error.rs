@@ -2,6 +2,7 @@
 
 use thiserror::Error;
 
+use super::dispute::Dispute;
 use super::format::LATER;
 use super::store::{Cause, StoreError};
 use crate::ids::Zxid;
@@ -45,6 +46,15 @@ pub enum ArchiveError {
     /// The timeline with this number is gone, although the server was writing it.
     #[error("this server's archive is gone: timeline {0} has vanished from the store, and with it all earlier states")]
     Vanished(u32),
+    /// The store has no timeline at all, although the server has written the one with this number there.
+    #[error("this server's archive is gone: it has written timeline {0} to this store, which is now empty")]
+    Absent(u32),
+    /// A running server has found writes in the archive that are not its own.
+    #[error(
+        "two servers with different data have used this archive: one of them shares timeline {} only up to {}",
+        .0.timeline, .0.shared
+    )]
+    Disputed(Dispute),
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]
     OutOfReach(String),
@@ -105,7 +115,9 @@ impl ArchiveError {
             Self::Damaged { .. } | Self::Missing { .. } => "the archive is damaged",
             Self::Offline(_) => "objects of the archive are in an offline tier",
             Self::Later(_) => "a later release has written the archive",
-            Self::Vanished(_) => "the earlier archive is gone; the store may not be mounted",
+            Self::Vanished(_) => "the earlier archive is gone",
+            Self::Absent(_) => "the archive is gone; the store may not be mounted",
+            Self::Disputed(_) => "the archive has writes that this server has not made; a copy may use the same store",
             Self::Lost(_) => "the archive no longer restores the newest state",
             Self::OutOfReach(_) | Self::UnclearTime(_) | Self::Ambiguous(..) => "the archive does not cover the target",
             Self::Foreign => "the archive belongs to another ensemble",
@@ -137,6 +149,14 @@ impl ArchiveError {
             Self::Lost(_) | Self::Vanished(_) => {
                 "the servers archive their present data again; check that the store is mounted, and that nothing else \
                  removes its objects. `zoo-server backup list` shows what can be restored"
+            }
+            Self::Absent(_) => {
+                "mount the store, and the servers continue the archive. If it is lost, or was removed on purpose, begin \
+                 another with `zoo-server backup create ZOO_CFG --new-timeline`"
+            }
+            Self::Disputed(_) => {
+                "to restore, choose the state with --to-zxid or --timeline; `zoo-server backup list` shows them. To mend \
+                 the archive, stop the copy, and run `zoo-server backup create ZOO_CFG --new-timeline` on the original"
             }
             Self::OutOfReach(_) => "`zoo-server backup list` shows what can be restored",
             Self::UnclearTime(_) => "find the transaction with `zoo-server backup history`, and use --to-zxid",

@@ -55,8 +55,8 @@ pub struct Loaded {
 /// Without a number in `timeline`, it takes the one that was being written at the target.
 ///
 /// # Errors
-/// If the store fails, an object that is needed is damaged, or not exactly one timeline covers the target. It never
-/// returns an earlier state instead.
+/// If the store fails, an object that is needed is damaged, not exactly one timeline covers the target, or a server
+/// has disputed a state that the caller has not named. It never returns an earlier state instead.
 pub fn load(
     store: &dyn Store,
     timeline: Option<u32>,
@@ -72,6 +72,7 @@ pub fn load(
         }
     }
     let newest = all.iter().map(|timeline| timeline.end().zxid).max().unwrap_or_default();
+    let is_named = timeline.is_some() || matches!(target, Target::Zxid(_));
     let timeline = match timeline {
         None => choose(store, &all, target, progress)?,
         Some(number) => (all.iter().find(|timeline| timeline.number == number))
@@ -82,6 +83,9 @@ pub fn load(
         Target::Zxid(zxid) => Some(zxid),
         Target::Time(time) => Some(timeline.split(store, time, progress)?.last()?),
     };
+    if !is_named {
+        timeline.check_undisputed(store, target.unwrap_or(Zxid::MAX))?;
+    }
     let (mut applied, mut last, skipped) = load_snapshot(store, timeline, target, options, progress)?;
     let next = replay(store, timeline, target, &mut applied, &mut last, progress)?;
     if let Some(zxid) = target

@@ -14,13 +14,14 @@
 //! | `times` | the transaction that a time stands for, although clocks step |
 //! | `source` | reading the server's own files |
 //! | `attach` | the rule that says which timeline a server's history continues |
-//! | `keep` | the retention periods that the servers have recorded |
+//! | `keep`, `dispute` | what the servers have recorded: retention periods, and writes that were not theirs |
 //! | `archiver`, `upload`, `retention` | the state machine that writes and audits, and its two background jobs |
 
 mod archiver;
 mod attach;
 mod chain;
 mod compressor;
+mod dispute;
 mod error;
 mod format;
 mod keep;
@@ -38,6 +39,7 @@ mod verify;
 
 pub use archiver::{Archiver, Mode, Options, Status, spot_check};
 pub use attach::{Mark, Memory, own_timelines};
+pub use dispute::Dispute;
 pub use error::ArchiveError;
 pub use format::Stamp;
 pub use keep::Period;
@@ -45,6 +47,6 @@ pub use load::{Loaded, Target, load};
 pub use retention::{Keep, Retention};
 pub use source::{Committed, Source, check_log, end_of_files};
 pub use store::{Cause, Created, Entry, MemoryStore, ObjectStart, Store, StoreError};
-pub use timeline::{Span, Timeline, exists, timelines};
+pub use timeline::{Span, Timeline, exists, is_blank, timelines};
 pub use times::CLOCK_SKEW_MAX;
 pub use verify::{Verified, read_back, verify};

@@ -127,6 +127,7 @@ impl Retention {
                 let last = timeline.log.last().map(|last| (log_name(timeline.number, last.before), last.len));
                 let mut objects = before(timeline, &parts, None);
                 objects.extend(timeline.periods(store)?.into_iter().map(|period| (period.object(timeline.number), 0)));
+                objects.extend(timeline.disputes(store)?.into_iter().map(|dispute| (dispute.object(), 0)));
                 objects.extend(last.into_iter().chain([(spare, 0), (original, 0)]));
                 return Ok(Self { timeline: (timeline.number, timeline.id()), anchor: None, objects });
             }

@@ -11,7 +11,7 @@ use crate::storage::log::{LogIndex, Position};
 use crate::storage::salvage;
 use crate::storage::snapshot::{SnapshotReader, snapshot_name, snapshot_zxid};
 use crate::storage::startup::HAS_LOG;
-use crate::time::WallTime;
+use crate::time::{Instant, WallTime};
 use crate::wire::quorum::StateSummary;
 use crate::wire::trust::Trust;
 
@@ -22,12 +22,14 @@ pub struct Committed {
     pub zxid: Zxid,
     /// The server's lineage. Its last epoch is established. That of a standalone server is empty.
     pub lineage: Lineage,
+    /// A time at which no member had committed more. Only a standalone server or a leader can know one.
+    pub whole_at: Option<Instant>,
 }
 
 impl Committed {
     /// The history up to `zxid` of a member that has saved `lineage`, whose later epochs may not be established.
     pub fn up_to(zxid: Zxid, lineage: &Lineage) -> Self {
-        Self { zxid, lineage: lineage.up_to(StateSummary { current: zxid.epoch(), last: zxid }) }
+        Self { zxid, lineage: lineage.up_to(StateSummary { current: zxid.epoch(), last: zxid }), whole_at: None }
     }
 
     /// The id of the epoch of `zxid`, or 0.

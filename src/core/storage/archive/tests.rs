@@ -33,6 +33,8 @@ struct Server {
     /// Also the id of its only epoch.
     origin: HistoryId,
     archiver: Archiver,
+    /// Whether it knows that no member has committed more.
+    is_confirmed: bool,
     /// Milliseconds on both clocks. A write takes one, and a round takes an interval.
     clock: Arc<AtomicI64>,
     /// How far the wall clock of the archiver is ahead, in milliseconds.
@@ -69,7 +71,16 @@ impl Server {
         let tick = Box::new(move || WallTime(ticks.fetch_add(1, Ordering::Relaxed) + 1));
         let tree = DurableTree::over(Box::new(disk.clone()), options, tick).expect("valid files");
         let archiver = archiver(FOREVER, true, log_id ^ now_ms.cast_unsigned());
-        Self { disk, tree, origin: HistoryId::UNKNOWN, archiver, clock, skew_ms: 0, states: BTreeMap::new() }
+        Self {
+            disk,
+            tree,
+            origin: HistoryId::UNKNOWN,
+            archiver,
+            is_confirmed: false,
+            clock,
+            skew_ms: 0,
+            states: BTreeMap::new(),
+        }
     }
 
     /// Replaces the archiver with one that has only its saved memory.
@@ -114,7 +125,8 @@ impl Server {
     }
 
     fn step_up_to(&mut self, store: &dyn Store, zxid: Zxid) -> Result<(), ArchiveError> {
-        let committed = Some(Committed { zxid, lineage: Lineage::beginning(self.origin, zxid) });
+        let whole_at = self.is_confirmed.then(|| Instant(1000 * self.now().0.cast_unsigned()));
+        let committed = Some(Committed { zxid, lineage: Lineage::beginning(self.origin, zxid), whole_at });
         let source = Source { log: &mut self.disk.clone(), snapshots: &mut self.disk.clone(), committed };
         let now = self.now();
         self.archiver.step(store, source, Instant(1000 * now.0.cast_unsigned()), WallTime(now.0 + self.skew_ms))

@@ -62,6 +62,11 @@ impl Leader {
         self.pings.times.confirmed_at.map_or(Instant(0), |confirmed_at| confirmed_at + self.options.settings.lease())
     }
 
+    /// The last time at which a quorum is known to have followed this leader.
+    pub const fn confirmed_at(&self) -> Option<Instant> {
+        self.pings.times.confirmed_at
+    }
+
     /// Whether the followers would replace this leader before `syncLimit` if it fell silent. They do not if that is turned
     /// off, or if an Apache server could win. It would expire sessions while this leader's lease still runs (S12).
     pub fn can_fail_over(&self) -> bool {

@@ -1,5 +1,6 @@
 //! `zoo-server backup create`: runs the archiver until the store has everything that was committed at the start.
 
+use std::path::Path;
 use std::process::ExitCode;
 use std::thread;
 use std::time::Duration;
@@ -8,7 +9,7 @@ use clap::Args;
 use serde_json::json;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
-use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Mode, Source, Status};
+use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Memory, Mode, Source, Status};
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
 use zoo_runtime::admin::srvr::Srvr;
@@ -82,7 +83,9 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     let (committed, end) = find_committed(args, &options)?;
     hold()?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
-    let status = write(&store, mode, &options, &mut folders, &committed).map_err(|error| failure(&store, &error))?;
+    let memory = recall(&store, config.archive.as_ref(), &options).map_err(|error| failure(&store, &error))?;
+    let status =
+        write(&store, mode, memory, &options, &mut folders, &committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
     let snapshot = status.newest_snapshot.expect("a complete backup has a snapshot");
     read_back(&store, timeline, snapshot.zxid).map_err(|error| failure(&store, &error))?;
@@ -188,16 +191,28 @@ fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Fail
     Ok(Srvr::parse(&answer).filter(|srvr| srvr.mode != "read-only").and_then(|srvr| srvr.zxid))
 }
 
+/// The servers' own store must keep its archive. Another one may be emptied before each run.
+fn recall(store: &Location, own: Option<&Location>, options: &Options) -> Result<Memory, ArchiveError> {
+    let address = store.to_string();
+    let mut memory = archived::recall(&options.snapshot_folder, &address);
+    let is_own = own.is_some_and(|own| Path::new(&own.to_string()) == Path::new(&address));
+    if memory.mark.is_some() && !is_own && archive::is_blank(&*store.open())? {
+        memory.mark = None;
+    }
+    Ok(memory)
+}
+
 fn write(
     location: &Location,
     mode: Mode,
+    memory: Memory,
     options: &Options,
     [log, snapshots]: &mut [ReadOnlyFolder; 2],
     committed: &Committed,
 ) -> Result<Status, ArchiveError> {
     let how = archive::Options { interval: ROUND_PAUSE, ..archive::Options::new(mode, options.ensemble.is_none()) };
     let (store, address) = (location.open(), location.to_string());
-    let mut archiver = Archiver::new(how, archived::recall(&options.snapshot_folder, &address), process::random());
+    let mut archiver = Archiver::new(how, memory, process::random());
     let (mut line, mut fruitless, mut written) = (ProgressLine::new(), 0, 0);
     loop {
         let source = Source { log, snapshots, committed: Some(committed.clone()) };

@@ -42,7 +42,7 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
         print_text("the archive has no data yet\n");
     }
     let (mut problems, mut incomplete) = (Vec::new(), Vec::new());
-    for number in numbers {
+    for &number in &numbers {
         match read(&*store, number) {
             Ok((timeline, spans, period)) => {
                 print_text(&if args.json {
@@ -55,6 +55,9 @@ pub(super) fn list(args: &InspectArgs) -> Result<ExitCode, Failure> {
                     print_text("  damaged: the lines above may include states that cannot be restored\n");
                 }
                 problems.extend(found);
+                if numbers.last() == Some(&number) {
+                    problems.extend(timeline.check_undisputed(&*store, Zxid::MAX).err());
+                }
                 if spans.len() > 1 || spans.iter().any(|span| span.from.is_none()) {
                     incomplete.push(number);
                 }

@@ -250,6 +250,10 @@ impl Leading {
         self.stalled.is_empty() && self.close_queue.is_drained(common.pipeline().sessions())
     }
 
+    pub(crate) const fn confirmed_at(&self) -> Option<Instant> {
+        self.zab.confirmed_at()
+    }
+
     pub(crate) fn has_learners(&self) -> bool {
         self.zab.learners().next().is_some()
     }

@@ -8,6 +8,7 @@
 
 mod audit;
 mod cleaner;
+mod copies;
 mod jobs;
 mod lag;
 mod round;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use self::audit::Audit;
 pub use self::audit::spot_check;
 use self::cleaner::Cleaner;
+use self::copies::Copies;
 use self::jobs::Jobs;
 use self::lag::Lag;
 use self::round::{Attachment, Doubt, Silence};
@@ -154,6 +156,7 @@ pub struct Archiver {
     jobs: Jobs,
     cleaner: Cleaner,
     audit: Audit,
+    copies: Copies,
     sightings: Sightings,
     lag: Lag,
     wants_snapshot: bool,
@@ -187,6 +190,7 @@ impl Archiver {
             jobs: Jobs::default(),
             cleaner: Cleaner::default(),
             audit: Audit::default(),
+            copies: Copies::default(),
             sightings: Sightings::default(),
             lag: Lag::default(),
             wants_snapshot: false,
@@ -298,7 +302,8 @@ impl Archiver {
             .vanished
             .filter(|&(_, until)| now < until)
             .map(|(mark, _)| ArchiveError::Vanished(mark.number))
-            .or(loss);
+            .or(loss)
+            .or_else(|| self.copies.dispute().map(ArchiveError::Disputed));
         self.status.is_checked = self.attachment.is_some();
         self.status.complete_at = self.lag.complete_at();
         self.status.needs_snapshot = self.jobs.needs_snapshot();
@@ -323,7 +328,7 @@ impl Archiver {
         }
         let (attachment, has_served) = (self.attachment.take(), source.committed.is_some());
         let Some(committed) = source.committed.filter(|committed| committed.zxid > Zxid::ZERO) else {
-            return self.check_without_data(store, has_served, now).map(Ok);
+            return self.check_without_data(store, has_served).map(Ok);
         };
         let mut local = Local::open(source.log, source.snapshots, committed, hint)?;
         if local.is_only_fuzzy()? {
@@ -343,7 +348,7 @@ impl Archiver {
         let Some(mut attachment) = attachment else { return Ok(Ok(())) };
         let audited = self.audit.failure().filter(|_| is_round).cloned();
         let cleaned = self.clean(store, &mut attachment, is_round, now).and_then(|()| audited.map_or(Ok(()), Err));
-        let recorded = if is_round { self.record_period(store, &attachment.timeline) } else { Ok(()) };
+        let recorded = if is_round { self.record(store, &attachment) } else { Ok(()) };
         let appended = recorded.and_then(|()| {
             attachment.goal.map_or(Ok(()), |goal| self.append(store, &mut local, &mut attachment, goal, now))
         });
@@ -352,10 +357,16 @@ impl Archiver {
         result
     }
 
+    /// Tells the other users of the store what this server needs them to know.
+    fn record(&mut self, store: &dyn Store, attachment: &Attachment) -> Result<(), ArchiveError> {
+        self.record_period(store, &attachment.timeline)?;
+        Ok(self.copies.dispute().map_or(Ok(()), |dispute| dispute.record(store))?)
+    }
+
     /// There is nothing to archive yet, but the operator should learn of a wrong address or of lost data now.
-    fn check_without_data(&mut self, store: &dyn Store, has_served: bool, now: Now) -> Result<(), ArchiveError> {
+    fn check_without_data(&mut self, store: &dyn Store, has_served: bool) -> Result<(), ArchiveError> {
         if self.read_root(store)?.timelines.is_empty() {
-            self.report_vanished(now);
+            self.check_may_begin()?;
             self.prepare_to_write(store)?;
         } else if self.options.is_alone && has_served {
             // A member may just have missed the first write.
@@ -369,8 +380,8 @@ impl Archiver {
         // A removal goes on, because the store may have refused the write for lack of space.
         self.attachment.take_if(|_| !self.cleaner.is_busy());
         self.jobs.rest();
-        let intervals =
-            if matches!(error, ArchiveError::Store(_) | ArchiveError::Source(_)) { 1 } else { REFUSAL_INTERVALS };
+        let may_pass = matches!(error, ArchiveError::Store(_) | ArchiveError::Source(_) | ArchiveError::Absent(_));
+        let intervals = if may_pass { 1 } else { REFUSAL_INTERVALS };
         self.pause = (2 * self.pause).max(PAUSE_MIN).min(intervals * self.options.interval);
         self.next_round = now + self.pause;
         match error {
@@ -432,6 +443,8 @@ impl Archiver {
             return Ok(());
         }
         attachment.timeline.push(link, len);
+        // A restore now sees for itself that two timelines were written at once.
+        attachment.later = None;
         (attachment.verified, attachment.goal) = (last.zxid, Some(goal).filter(|&goal| goal > last.zxid));
         (self.failed_reads, self.status.written_bytes) = (0, self.status.written_bytes + len);
         if kind == Kind::Gap {

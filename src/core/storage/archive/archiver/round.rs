@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::audit::Audit;
+use super::copies::Surplus;
 use super::{Archiver, Mode, Now, Status};
 use crate::ids::Zxid;
 use crate::storage::archive::attach::{self, Comparison, Mark, Memory};
@@ -40,6 +41,8 @@ pub(super) struct Attachment {
     /// The first and the last snapshot that lead to the timeline's end.
     pub(super) first_snapshot: Option<Stamp>,
     pub(super) newest_snapshot: Option<Manifest>,
+    /// A later timeline that a restore would take instead.
+    pub(super) later: Option<Surplus>,
     /// When to list the archive again. Retention may have removed objects that the chain would lead through.
     pub(super) expires: Instant,
 }
@@ -83,7 +86,9 @@ impl Attachment {
         if is_suspect || now >= self.expires || !self.is_there(store)? {
             return Ok(false);
         }
+        let tip = self.timeline.tip;
         self.timeline.follow(store)?;
+        self.later.take_if(|_| self.timeline.tip != tip);
         let end = self.timeline.end().zxid;
         if end <= committed {
             let is_known = mark.is_some_and(|mark| mark.is_at_end_of(&self.timeline));
@@ -169,6 +174,7 @@ impl Archiver {
         };
         self.memory.mark = Some(Mark::of(&attachment.timeline, local));
         self.inspect(store, &mut attachment)?;
+        self.copies.watch(&attachment, &local.committed, now.instant);
         self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
         let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();
@@ -249,8 +255,14 @@ impl Archiver {
         Root::read(store).inspect(|root| self.has_marker = root.has_marker)
     }
 
+    /// Call this if the store has no timeline. It may be a bare mount point, where a new archive would pass for the real one.
+    pub(super) fn check_may_begin(&self) -> Result<(), ArchiveError> {
+        let missed = self.memory.mark.filter(|_| self.options.mode != Mode::NewTimeline);
+        missed.map_or(Ok(()), |mark| Err(ArchiveError::Absent(mark.number)))
+    }
+
     /// Reports the loss of the timeline that this server has left in this store, if any.
-    pub(super) fn report_vanished(&mut self, now: Now) {
+    fn report_vanished(&mut self, now: Now) {
         let until = now.instant + VANISHED_INTERVALS * self.options.interval;
         self.vanished = self.memory.mark.map(|mark| (mark, until));
     }
@@ -282,7 +294,7 @@ impl Archiver {
     /// Checks that the store still has the server's last timeline, before the server goes on with `chosen`.
     fn check_for_loss(&mut self, root: &Root, chosen: Option<&Timeline>, now: Now) {
         let is_server = matches!(self.options.mode, Mode::Continuous { .. });
-        // The store was only away, and nothing could be written in its place.
+        // The timeline was put back.
         self.vanished.take_if(|(mark, _)| chosen.is_some_and(|chosen| chosen.id() == mark.timeline));
         match (self.memory.mark, chosen) {
             (Some(mark), None) if !root.timelines.contains(&mark.number) => self.report_vanished(now),
@@ -291,7 +303,7 @@ impl Archiver {
                     // The store is mounted again.
                     self.vanished = None;
                 } else if chosen.number == mark.number || root.timelines.last() < Some(&mark.number) {
-                    // Another member has already begun again in the empty store.
+                    // The operator, or a member that never used the store, has begun again.
                     self.report_vanished(now);
                 }
             }
@@ -308,6 +320,9 @@ impl Archiver {
 
     fn attach(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Now) -> Result<Attachment, ArchiveError> {
         let root = self.read_root(store)?;
+        if root.timelines.is_empty() {
+            self.check_may_begin()?;
+        }
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
         let chosen = self.choose(store, &root, local, now)?;
@@ -337,7 +352,10 @@ impl Archiver {
         let has_new_rival =
             std::mem::replace(&mut self.next_number, next_number) != next_number && timeline.number + 1 < next_number;
         let lifetime = if has_new_rival { renewal.min(TAKEOVER_ROUNDS * self.options.interval) } else { renewal };
+        let last = root.timelines.last().filter(|last| **last > timeline.number);
+        let later = last.map_or(Ok(None), |&last| Surplus::of_last(store, &timeline, last, local))?;
         let mut attachment = Attachment {
+            later,
             log_id: local.log_id,
             verified: timeline.end().zxid.min(local.committed.zxid),
             timeline,

@@ -68,37 +68,47 @@ fn a_hole_in_the_log_brings_a_new_snapshot() {
 }
 
 #[test]
-fn a_vanished_archive_is_reported_until_it_is_back() {
-    for refused in ["", "part/"] {
-        let store = MemoryStore::default();
-        let mut server = archived_server(&store);
-        store.objects().clear();
-        let refusing = Refusing { store: store.clone(), refused };
-        assert!(server.try_round(&refusing).is_err());
-        let since = server.archiver.status().failing_since;
-        assert!(server.try_round(&refusing).is_err());
-        let status = server.archiver.status();
-        assert!(since.is_some() && status.failing_since == since);
-        assert!(!status.is_checked || status.first_snapshot.is_none());
-        server.round(&store);
-        assert_eq!(server.archiver.status().error, Some(ArchiveError::Vanished(1)));
-        server.assert_restores_newest(&store);
-        (0..30).for_each(|_| server.round(&store));
-        assert_eq!(server.archiver.status().failing_since, None);
+fn only_the_operator_replaces_a_vanished_archive() {
+    let store = MemoryStore::default();
+    let mut server = archived_server(&store);
+    store.objects().clear();
+    assert_eq!(server.try_round(&store), Err(ArchiveError::Absent(1)));
+    let since = server.archiver.status().failing_since;
+    for _ in 0..40 {
+        server.write(1);
+        assert_eq!(server.try_round(&store), Err(ArchiveError::Absent(1)));
     }
+    let status = server.archiver.status();
+    assert!(since.is_some() && status.failing_since == since && !status.is_checked);
+    let command = |mode| Archiver::new(options(mode, true), server.archiver.memory().clone(), 5);
+    let [once, anew] = [Mode::Once, Mode::NewTimeline].map(command);
+    let running = std::mem::replace(&mut server.archiver, once);
+    assert_eq!(server.try_round(&store), Err(ArchiveError::Absent(1)));
+    assert!(store.objects().is_empty());
+    server.archiver = anew;
+    server.round(&store);
+    server.archiver = running;
+    server.write(1);
+    server.round(&store);
+    assert_eq!(server.archiver.status().error, Some(ArchiveError::Vanished(1)));
+    server.assert_restores_newest(&store);
+    (0..30).for_each(|_| server.round(&store));
+    assert_eq!(server.archiver.status().failing_since, None);
 }
 
 #[test]
 fn every_member_that_starts_beside_an_empty_store_misses_its_archive() {
     let (store, unmounted, mut members) = (MemoryStore::default(), MemoryStore::default(), [1, 2].map(Server::member));
-    for (store, error) in [(&store, None), (&unmounted, Some(ArchiveError::Vanished(1))), (&store, None)] {
+    for (store, error) in [(&store, None), (&unmounted, Some(ArchiveError::Absent(1))), (&store, None)] {
         for member in &mut members {
             member.restart(FOREVER, false);
             member.write(3);
-            member.round(store);
+            assert_eq!(member.try_round(store).err(), error);
             assert_eq!(member.archiver.status().error, error);
         }
     }
+    assert!(unmounted.objects().is_empty());
+    members[0].assert_restores_newest(&store);
 }
 
 #[test]
@@ -178,8 +188,7 @@ fn a_member_sees_that_another_has_left_a_gap_without_a_snapshot() {
 fn a_store_that_was_only_unmounted_has_not_vanished() {
     let store = MemoryStore::default();
     let mut server = archived_server(&store);
-    let mount_point = Refusing { store: MemoryStore::default(), refused: "" };
-    assert!(matches!(server.try_round(&mount_point), Err(ArchiveError::Store(_))));
+    assert_eq!(server.try_round(&MemoryStore::default()), Err(ArchiveError::Absent(1)));
     server.round(&store);
     assert_eq!(server.archiver.status().error, None);
 }

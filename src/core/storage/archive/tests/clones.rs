@@ -147,3 +147,53 @@ fn a_gap_of_the_copy_is_no_loss_for_its_idle_original() {
     assert_eq!(original.archiver.status().gaps, 1);
     original.assert_restores(&store, None, Target::Zxid(original.last()), original.last());
 }
+
+#[test]
+fn an_idle_original_keeps_a_restore_from_taking_the_state_of_its_copy() {
+    for (is_alone, has_own_timeline) in [(true, false), (false, false), (true, true), (false, true)] {
+        let store = MemoryStore::default();
+        let [mut original, mut copy] = original_and_copy(&store, is_alone, None);
+        original.is_confirmed = true;
+        if has_own_timeline {
+            copy.outrun_log();
+            copy.restart(Mode::NewTimeline, is_alone);
+        }
+        work(&mut copy, &store, 1);
+        (0..3).for_each(|_| original.round(&store));
+        let dispute = match has_own_timeline {
+            true => Dispute { timeline: 2, shared: Zxid::ZERO },
+            false => Dispute { timeline: 1, shared: original.last() },
+        };
+        let disputed = Some(ArchiveError::Disputed(dispute));
+        assert_eq!(original.archiver.status().error, disputed);
+        for target in [Target::Newest, Target::Time(copy.now())] {
+            assert_eq!(restore(&store, None, target).err(), disputed);
+        }
+        original.assert_restores(&store, None, Target::Zxid(original.last()), original.last());
+        copy.assert_restores(&store, Some(dispute.timeline), Target::Newest, copy.last());
+
+        original.clock.store(copy.now().0, Ordering::Relaxed);
+        work(&mut original, &store, 1);
+        assert_eq!(original.archiver.status().error, None);
+        let timeline = Timeline::read(&store, dispute.timeline).unwrap();
+        let mut removal = Retention::for_operator(&store, &timeline, Keep::Nothing, original.now()).unwrap();
+        while !removal.step(&store).unwrap() {}
+        assert_eq!(names(&store, "dispute"), [""; 0]);
+        original.assert_restores(&store, None, Target::Newest, original.last());
+    }
+}
+
+#[test]
+fn a_member_that_is_behind_disputes_nothing() {
+    let store = MemoryStore::default();
+    let [mut behind, mut ahead] = [1, 2].map(Server::member);
+    behind.write(3);
+    ahead.write(6);
+    ahead.round(&store);
+    (0..9).for_each(|_| assert_quiet_round(&mut behind, &store));
+    // It catches up before it can lead.
+    behind.write(3);
+    behind.is_confirmed = true;
+    (0..9).for_each(|_| assert_quiet_round(&mut behind, &store));
+    assert_eq!(names(&store, "dispute"), [""; 0]);
+}
