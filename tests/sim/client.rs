@@ -18,7 +18,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use zoo_core::ids::{SessionId, Zxid};
-use zoo_core::wire::acl::AclList;
+use zoo_core::wire::acl::{Acl, AclList, Id, Perms};
 use zoo_core::wire::connect::{ConnectRequest, ConnectResponse};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::{ReplyHeader, RequestHeader, Xid};
@@ -149,12 +149,23 @@ pub enum Order {
     Members(String),
 }
 
+/// An ACL that is open, and that no other znode shares.
+fn own_acl(number: u64, padding: u64) -> AclList<'static> {
+    let entry =
+        |scheme: &'static str, id: String| Acl { perms: Perms::ALL, id: Id { scheme: scheme.into(), id: id.into() } };
+    let entries =
+        [entry("world", "anyone".to_owned()), entry("digest", format!("{number}:x{}", "x".repeat(padding as usize)))];
+    AclList::from_entries(entries.iter())
+}
+
 /// How long the clients' values are.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Values {
     Short,
     /// The log outgrows the tree.
     LongSets,
+    /// Most of a snapshot is ACLs.
+    LongAcls,
     /// A snapshot outgrows a segment.
     Long,
 }
@@ -554,8 +565,10 @@ impl Client {
         let data = self.allocate_value(cx, Values::Long);
         let op = if cx.random.one_in(2) { OpCode::CREATE } else { OpCode::CREATE2 };
         let call = [(path, What::Create { value: value_of(&data) })];
+        let acl =
+            if cx.values == Values::LongAcls { own_acl(value_of(&data), cx.random.below(1400)) } else { AclList::OPEN };
         self.write(cx, op, path, if is_register(path) { &call } else { &[] }, |out| {
-            let request = CreateRequest { path: path.into(), data: Some(&data), acl: AclList::OPEN, flags, ttl_ms: -1 };
+            let request = CreateRequest { path: path.into(), data: Some(&data), acl, flags, ttl_ms: -1 };
             request.encode(op, out);
         })
     }

@@ -170,7 +170,9 @@ impl World {
         }
         let (now, tick) = (self.now, self.plan.tick());
         if output.is_greeting {
-            self.expiries.greeted(output, self.ledger.model.is_live(output.session), now);
+            // A session that begins on a full disk gets its record with its first write.
+            let is_local = self.ledger.may_refuse_writes && !self.ledger.model.has_been(output.session);
+            self.expiries.greeted(output, is_local || self.ledger.model.is_live(output.session), now);
         }
         let grace = tick * (u64::from(SYNC_LIMIT) + 1);
         let answered = Answered { server, first: now, last: now };

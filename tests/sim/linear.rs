@@ -81,7 +81,7 @@ pub fn judge(history: &[Call]) -> Result<Judged, String> {
         judged.calls += calls.len() as u64;
         let mut search =
             Search { done: vec![false; calls.len()], tried: HashSet::default(), steps: 0, furthest: 0, calls };
-        match search.goes_on(0, 0, None) {
+        match search.run() {
             Some(true) => {}
             Some(false) => {
                 let stuck = search.calls[search.furthest..].iter().take(4).collect::<Vec<_>>();
@@ -102,20 +102,57 @@ struct Search<'a> {
     furthest: usize,
 }
 
+/// A point of the search: the state after some calls, and the calls that are still to be tried next.
+struct Choice {
+    first: usize,
+    state: State,
+    candidates: std::vec::IntoIter<usize>,
+    /// The call that led here.
+    after: Option<usize>,
+}
+
 impl Search<'_> {
-    /// Whether the remaining calls can be linearized, starting from `state`. All calls before the index `first` are
-    /// already linearized. Returns `None` if the search exceeds `STEPS_MAX` steps.
-    fn goes_on(&mut self, mut first: usize, count: usize, state: State) -> Option<bool> {
-        self.steps += 1;
-        if self.steps > STEPS_MAX {
-            return None;
+    /// Whether the calls can be linearized. Returns `None` if the search exceeds `STEPS_MAX` steps.
+    fn run(&mut self) -> Option<bool> {
+        let mut path: Vec<Choice> = Vec::new();
+        let mut next = Some((0, None, None));
+        loop {
+            if let Some((mut first, state, after)) = next.take() {
+                self.steps += 1;
+                if self.steps > STEPS_MAX {
+                    return None;
+                }
+                while self.done.get(first) == Some(&true) {
+                    first += 1;
+                }
+                self.furthest = self.furthest.max(first);
+                let mut candidates = self.candidates(first);
+                // Calls that have not ended may never have taken effect, so they need no place in the order.
+                if candidates.iter().all(|index| self.calls[*index].ended.is_none()) {
+                    return Some(true);
+                }
+                if !self.tried.insert((std::iter::once(path.len()).chain(candidates.iter().copied()).collect(), state))
+                {
+                    candidates.clear();
+                }
+                candidates.sort_by_key(|index| self.calls[*index].ended.unwrap_or(u64::MAX));
+                path.push(Choice { first, state, candidates: candidates.into_iter(), after });
+            }
+            let Some(Choice { first, state, candidates, after }) = path.last_mut() else { return Some(false) };
+            if let Some((index, behind)) =
+                candidates.find_map(|index| Some((index, self.calls[index].what.apply(*state)?)))
+            {
+                self.done[index] = true;
+                next = Some((*first, behind, Some(index)));
+            } else {
+                after.iter().for_each(|&index| self.done[index] = false);
+                path.pop();
+            }
         }
-        while self.done.get(first) == Some(&true) {
-            first += 1;
-        }
-        self.furthest = self.furthest.max(first);
-        // Find the calls that can take effect next. A call qualifies only if no other remaining call ended before this
-        // call began.
+    }
+
+    /// The calls that can take effect next: no other remaining call ended before they began. All before `first` are done.
+    fn candidates(&self, first: usize) -> Vec<usize> {
         let mut deadline = u64::MAX;
         let mut candidates = Vec::new();
         for index in first..self.calls.len() {
@@ -128,26 +165,7 @@ impl Search<'_> {
             }
         }
         candidates.retain(|index| self.calls[*index].begun <= deadline);
-        if candidates.iter().all(|index| self.calls[*index].ended.is_none()) {
-            // None of the remaining calls has ended. It is possible that they never took effect, so they need no place
-            // in the order.
-            return Some(true);
-        }
-        let open: Vec<usize> = std::iter::once(count).chain(candidates.iter().copied()).collect();
-        if !self.tried.insert((open, state)) {
-            return Some(false);
-        }
-        candidates.sort_by_key(|index| self.calls[*index].ended.unwrap_or(u64::MAX));
-        for index in candidates {
-            let Some(behind) = self.calls[index].what.apply(state) else { continue };
-            self.done[index] = true;
-            let goes_on = self.goes_on(first, count + 1, behind);
-            self.done[index] = false;
-            if goes_on != Some(false) {
-                return goes_on;
-            }
-        }
-        Some(false)
+        candidates
     }
 }
 

@@ -21,6 +21,9 @@ const DOCUMENTED: u64 = 8;
 /// What the volume of the snapshots has besides, for the epochs and for whole blocks.
 const SMALL_FILES: u64 = 8 * BLOCK_LEN as u64;
 
+/// More sessions than the reserve of a simulated log has blocks.
+const READERS: usize = 40;
+
 /// The volumes of a run.
 #[derive(Clone, Copy, Debug)]
 pub struct VolumePlan {
@@ -49,7 +52,7 @@ impl VolumePlan {
     };
 
     pub fn choose(random: &mut Random) -> Self {
-        Self {
+        let plan = Self {
             snapshots: random.between(3, 12),
             is_apart: random.one_in(4),
             shown: [Shown::Truth, Shown::Truth, Shown::Truth, Shown::Plenty, Shown::Nothing][random.index(5)],
@@ -57,7 +60,11 @@ impl VolumePlan {
             lacks_store: random.one_in(2),
             values: [Values::Short, Values::LongSets, Values::Long][random.index(3)],
             ends_full: random.one_in(3),
+        };
+        if plan.values == Values::LongSets && plan.snapshots.is_multiple_of(2) {
+            return Self { values: Values::LongAcls, ..plan };
         }
+        plan
     }
 }
 
@@ -75,7 +82,7 @@ impl World {
         if let Some(process) = &self.servers[server].process {
             let tree = process.replica.published_version();
             let len = 4 * BLOCK_LEN as u64 + tree.approximate_data_size() + 80 * tree.node_count() as u64;
-            self.snapshot_len = self.snapshot_len.max(len);
+            self.snapshot_len = self.snapshot_len.max(len + tree.approximate_acl_size());
         }
         let (sizes, own) = (self.volume_sizes(plan), &self.servers[server]);
         let [log, snapshots] = [0, 1].map(|volume| sizes[volume].min(own.left_by_neighbor[volume]));
@@ -108,7 +115,8 @@ impl World {
         self.at(delay, Due::Mend(Mend::Neighbor));
     }
 
-    /// Neighbors fill the volumes of `full` while the clients write. A new client must then get a session, and an answer.
+    /// Neighbors fill the volumes of `full` while the clients write. New clients must then get a session and an answer,
+    /// also after the reserve of the logs is used up.
     /// All servers must serve when this begins.
     pub fn must_serve_while_full(&mut self, full: &[usize]) {
         // Late packets would let sessions expire, and the small reserve of a simulated log takes only a few.
@@ -135,13 +143,17 @@ impl World {
         }
         self.run_until(200_000, |_| false);
         self.plan.think = usual.0;
-        self.client_hangs_up(0);
-        self.clients[0] = self.clients[0].successor(&mut self.random);
-        let (before, client) = (self.clients[0].requests_done, &mut self.clients[0]);
-        (client.is_retired, client.order) = (true, Some(Order::List));
-        if !self.run_until(PROGRESS_WITHIN, |world| world.clients[0].requests_done > before) {
-            let states: Vec<_> = self.servers.iter().map(Server::serving_state).collect();
-            self.check(Err(format!("no new session is served while the disks of {full:?} are full: {states:?}")));
+        for reader in 0..READERS {
+            self.client_hangs_up(0);
+            self.clients[0] = self.clients[0].successor(&mut self.random);
+            let (before, client) = (self.clients[0].requests_done, &mut self.clients[0]);
+            (client.is_retired, client.order) = (true, Some(Order::List));
+            if !self.run_until(PROGRESS_WITHIN, |world| world.clients[0].requests_done > before) {
+                let states: Vec<_> = self.servers.iter().map(Server::serving_state).collect();
+                self.check(Err(format!(
+                    "reader {reader} is not served while the disks of {full:?} are full: {states:?}"
+                )));
+            }
         }
         self.clients[0].is_retired = false;
         self.plan.slow_per_mille = usual.1;

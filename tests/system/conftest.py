@@ -98,6 +98,7 @@ NEEDS = {
     "prometheus": Need(files(f"{TEST_ENV}/prometheus/promtool"), "run tests/system/lib/setup"),
     "debhelper": Need(programs("dh", "dpkg-buildpackage"), "install debhelper and build-essential"),
     "qemu": Need(programs("qemu-system-x86_64", "busybox"), "run tests/system/lib/setup --kernels"),
+    "copy_tools": Need(programs("rsync", "cpio", "tar"), "install rsync, cpio and tar"),
     "fio": Need(programs("fio"), "install fio"),
     "curl": Need(programs("curl"), "install curl"),
     "openssl": Need(programs("openssl"), "install openssl"),

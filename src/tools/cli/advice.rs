@@ -141,9 +141,20 @@ fn how_to_empty(config: &Config) -> String {
 }
 
 fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
+    let (place, advice) = way_on(refusal, layout, config);
+    let problem = match refusal {
+        Refusal::LogLost | Refusal::Empty => format!("{}: {refusal}", place.display()),
+        Refusal::Diverged(comparison) | Refusal::UnseenBackup(comparison) => format!("{refusal}: {}", ends(comparison)),
+        _ => refusal.to_string(),
+    };
+    Failure::new(EXIT_DATA, problem, Some(&place.display()), Some(&advice))
+}
+
+/// Where the cause of a refusal is, and what the operator can do.
+fn way_on(refusal: &Refusal, layout: &Layout, config: &Config) -> (PathBuf, String) {
     let (data_dir, initialize) = (config.folders.data_dir.clone(), layout.beside(INITIALIZE));
     let accept = format!("create the file {} and start again", initialize.display());
-    let (place, advice) = match refusal {
+    match refusal {
         Refusal::Unfinished(intent) => (layout.beside(&intent.name()), how_to_finish(*intent).to_owned()),
         Refusal::StandaloneDiscard(intent) => (
             layout.beside(&intent.name()),
@@ -217,13 +228,7 @@ fn refused(refusal: &Refusal, layout: &Layout, config: &Config) -> Failure {
                 if config.quorum.is_some() { " on every member" } else { "" }
             ),
         ),
-    };
-    let problem = match refusal {
-        Refusal::LogLost | Refusal::Empty => format!("{}: {refusal}", place.display()),
-        Refusal::Diverged(comparison) | Refusal::UnseenBackup(comparison) => format!("{refusal}: {}", ends(comparison)),
-        _ => refusal.to_string(),
-    };
-    Failure::new(EXIT_DATA, problem, Some(&place.display()), Some(&advice))
+    }
 }
 
 const fn how_to_finish(intent: Intent) -> &'static str {

@@ -266,8 +266,8 @@ pub(super) struct RunArgs {
     #[arg(short = 'D', long = "set", value_name = "KEY=VALUE", value_parser = parse_setting)]
     pub(super) settings: Vec<(String, String)>,
 
-    /// Validate the configuration, read the backup store, print the effective values and exit. Exits with 1 if there are
-    /// unknown keys, or if the store fails.
+    /// Validate the configuration, read the data and the backup store, print the effective values and exit. Exits with 1 if
+    /// there are unknown keys, if the store fails, or if a start would be refused or would lack data.
     #[arg(long)]
     pub(super) check: bool,
 

@@ -18,7 +18,8 @@ use object_store::client::{
 use object_store::{ClientConfigKey, ClientOptions};
 use regex_lite::Regex;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
+use zoo_runtime::os::clock;
 
 /// No request is repeated after this time.
 pub(super) const RETRY_TIME_MAX: Duration = Duration::from_secs(30);
@@ -89,7 +90,7 @@ impl HttpService for Transport {
                         SSL_CERT_DIR";
             return Err(failure(HttpErrorKind::Unknown, text));
         }
-        let throttle_ends = Instant::now() + RETRY_TIME_MAX;
+        let throttle_ends = clock::now() + RETRY_TIME_MAX;
         let mut pause = THROTTLE_PAUSE_MIN;
         loop {
             let response = self.send(request.clone()).await?;
@@ -98,7 +99,7 @@ impl HttpService for Transport {
             }
             // `object_store` would give up after a second, and does not read the header.
             let asked = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
-            let left = throttle_ends.saturating_duration_since(Instant::now());
+            let left = throttle_ends.since(clock::now());
             if left.is_zero() {
                 return Ok(response);
             }

@@ -57,8 +57,11 @@ fn an_unmounted_log_stops_all_commands() {
 fn an_import_without_the_log_folder_needs_consent() {
     let site = Site::standalone("log");
     fs::remove_dir_all(site.put(&Apache::through(6)).path("log")).expect("removed");
-    site.refuses("run", "create the empty folder").refuses("import --check", "mounted");
+    site.refuses("run", "initialize").refuses("import --check", "mounted");
+    // A script may have created it on the bare mount point.
     fs::create_dir(site.path("log/version-2")).expect("created");
+    site.refuses("run", "initialize");
+    fs::write(site.path("data/initialize"), "").expect("created");
     assert_eq!(site.start(), Apache::through(2).state);
 }
 

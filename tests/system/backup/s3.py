@@ -61,6 +61,8 @@ class Proxy(http.server.ThreadingHTTPServer):
     fault_rate = 0.0  # the share of requests that get one of FAULTS
     is_away = False  # requests get no response until this changes
     drops_conditions = False
+    page_len = None  # the most names in one response to a listing
+    drops_tokens = False  # a listing does not say how to get its next page
     gate = None  # is called with the path before each write
     refusal = None  # is called with each request, and may return the status and the error code that answer it
 
@@ -122,7 +124,10 @@ class Handler(http.server.BaseHTTPRequestHandler):
             headers = {
                 name: value for name, value in self.headers.items() if not (proxy.drops_conditions and name.lower() == "if-none-match")
             }
-            status, headers, body = proxy.s3.send(self.command, self.path, body, headers)
+            page = f"&max-keys={proxy.page_len}" if proxy.page_len and "list-type=" in self.path else ""
+            status, headers, body = proxy.s3.send(self.command, self.path + page, body, headers)
+            if proxy.drops_tokens:
+                body = body.replace(b"NextContinuationToken>", b"NextMarker>")
             proxy.seen[self.command, self.headers.get("x-amz-server-side-encryption-aws-kms-key-id")] += 1
             proxy.seen["log"] += (self.command, status) == ("PUT", 200) and "/log/" in self.path
             if fault != "lost":

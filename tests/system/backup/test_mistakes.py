@@ -245,3 +245,4 @@ def test_a_server_misses_its_archive_only_where_it_was(start_server, tmp_path):
     shutil.rmtree(tmp_path / "second")
     server.start()
     wait_for("the loss is reported", lambda: is_warned(server) and "server's archive is gone" in server.log())
+    assert not (tmp_path / "second").exists()

@@ -1,12 +1,13 @@
 """Archives in S3, behind proxies that fail."""
 
 import contextlib
+import time
 from pathlib import Path
 
 import pytest
 
 from tests.system.backup.cloud import KEY, POD, Cloud
-from tests.system.backup.helpers import archiving, backup, has_all_writes, is_warned, spans, timelines, wait_archived, write
+from tests.system.backup.helpers import archiving, backup, has_all_writes, is_warned, restore, spans, timelines, wait_archived, write
 from tests.system.backup.s3 import FAULTS
 from tests.system.lib import tls
 from tests.system.lib.client import Client
@@ -137,3 +138,43 @@ def test_a_panic_of_the_archiver_shows_in_the_health_at_once(start_server, tmp_p
     trigger.unlink()
     wait_archived(server, write(server))
     wait_for("the warning has ended", lambda: not is_warned(server) and "archiving works again" in server.log())
+
+
+def test_a_listing_without_its_rest_is_an_error(new_proxy, s3_store, server, new_server):
+    proxy = new_proxy()
+    for _ in range(5):
+        last = write(server)
+        backup("create", server.config_file, "--to", s3_store, environment=proxy.environment)
+    proxy.page_len = 3
+    assert spans(s3_store, environment=proxy.environment) == [(0, last)]
+    proxy.drops_tokens = True
+    for command in ("list", "verify"):
+        assert "cut off a listing" in backup(command, s3_store, code=1, environment=proxy.environment)
+    assert "cut off a listing" in restore(s3_store, new_server(), code=1, environment=proxy.environment)
+
+
+def test_a_throttle_of_seconds_ends_no_command(new_proxy, s3_store, server):
+    proxy = new_proxy()
+    write(server)
+    for status, command in (503, ("create", server.config_file, "--to")), (429, ("verify",)):
+        times = []
+
+        def throttle(_, times=times, status=status):
+            times.append(time.monotonic())
+            return len(times) > 3 and times[-1] < times[3] + 4 and (status, "SlowDown")
+
+        proxy.refusal = throttle
+        backup(*command, s3_store, environment=proxy.environment)
+        assert times[-1] >= times[3] + 4
+
+
+def test_only_a_single_server_may_use_a_store_that_refuses_conditions(new_proxy, s3_store, new_ensemble, start_server):
+    proxy = new_proxy()
+    proxy.refusal = lambda request: "If-None-Match" in request.headers and (501, "NotImplemented")
+    ensemble = new_ensemble(config=archiving(s3_store))
+    ensemble[1].environment = proxy.environment
+    ensemble.spawn([1])
+    wait_for("the member refuses the store", lambda: "ignores conditional writes" in ensemble[1].log())
+    server = start_server(archiving(s3_store), environment=proxy.environment)
+    wait_archived(server, write(server))
+    assert "the backup is intact" in backup("verify", s3_store, environment=proxy.environment)

@@ -12,7 +12,7 @@ import pytest
 from tests.system import ROOT
 from tests.system.faults.helpers import MIB
 from tests.system.lib.bench import bench, writes, writing
-from tests.system.lib.client import OK, SYSTEM_ERROR, Client, Gone
+from tests.system.lib.client import OK, SYSTEM_ERROR, Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.damage import data_files, used_segments
 from tests.system.lib.disks import fill
@@ -211,7 +211,7 @@ def test_full_followers_do_not_end_reads(new_ensemble, mount):
     assert ensemble.term() == term
 
 
-def test_sessions_beyond_the_reserve_of_full_followers_do_not_end_reads(new_ensemble, mount):
+def test_readers_connect_however_long_the_followers_are_full(new_ensemble, mount):
     disks = {number: mount("tmpfs", 100) for number in (1, 2)}
     ensemble = new_ensemble(config=SAMPLE_CONFIG | {"autopurge.purgeInterval": 0}, folders=disks)
     leader = ensemble[ensemble.start([2, 3])]
@@ -220,10 +220,9 @@ def test_sessions_beyond_the_reserve_of_full_followers_do_not_end_reads(new_ense
     for disk in disks.values():
         fill_beside_two_segments(disk)
     wait_for("a refusal", lambda: readers[0].set("/", bytes(500_000)).err == SYSTEM_ERROR, every=0)
-    with pytest.raises(Gone):
-        for _ in range(5000):
-            with Client(leader):
-                assert all(reader.exists("/") for reader in readers)
+    for member in 500 * list(ensemble.members.values()):
+        with Client(member) as new:
+            assert all(reader.exists("/") for reader in [*readers, new])
     assert all(reader.ask(Op.SYNC, string("/")).err == OK for reader in readers)
     for disk in disks.values():
         Path(disk, "ballast").unlink()

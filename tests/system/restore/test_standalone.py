@@ -107,17 +107,17 @@ def test_standalone_writes_to_the_data_of_an_apache_member_stay(new_ensemble):
     check_later_writes_stay(ensemble)
 
 
-def test_the_only_voter_needs_no_command(new_ensemble):
-    """With standaloneEnabled=false, as in the Helm chart, a single member leads an epoch of its own."""
+def test_the_only_voter_needs_the_command(new_ensemble):
+    """With standaloneEnabled=false, as in the Helm chart, a single member would lead without the others' last writes."""
     ensemble = new_ensemble(config=QUICK | {"standaloneEnabled": "false"})
     names = lose_quorum(ensemble)
     ensemble.edit([1], [1])
-    names |= write(ensemble, ensemble.start([1]), "alone", 20)
-    ensemble.kill(1)
-    ensemble.edit([1], ensemble.ids)
-    ensemble.start([1, 2])
-    ensemble.start([3])
-    check_serve(ensemble, ensemble.ids, names)
+    code, said = ensemble[1].fails_to_start()
+    assert code == 3 and "now the only voter" in said and "`zoo-server recover ZOO_CFG`" in said, said
+    fails(1, "now the only voter", "run", ensemble[1].config_file, "--check")
+    follow_advice(ensemble[1])
+    ensemble.start([1])
+    check_serve(ensemble, [1], names)
 
 
 def test_a_copy_of_a_members_data_can_be_read(new_ensemble, new_server):

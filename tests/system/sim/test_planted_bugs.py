@@ -22,6 +22,11 @@ STAYS_FULL = "(stays full|has filled|no progress|do not come to one state)"
 # The test that must fail, a part of its complaint, and the edits: a file in src/core, the right code, and the wrong code.
 # The sabotages in plan.rs cover the other rules for kept connections: a doubled resend, and a silent catch-up.
 BUGS = {
+    "a member votes although its start has found a loss": (
+        "seeds",
+        "(committed|vote|trust)",
+        [("storage/startup/loaded.rs", "vec![Step::NoteLoss(*loss), Step::Serve(standing)]", "vec![Step::Serve(Standing::Vouched)]")],
+    ),
     "a response overtakes the events of a burst": (
         "seeds",
         "client",

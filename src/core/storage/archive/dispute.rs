@@ -7,20 +7,11 @@
 
 use bytes::Bytes;
 
-use super::error::ArchiveError;
+use super::error::{ArchiveError, Dispute};
 use super::format::zxid_of;
 use super::store::{Store, StoreError};
 use super::timeline::Timeline;
 use crate::ids::Zxid;
-
-/// A timeline that a server shares only in part.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dispute {
-    /// The number of the timeline.
-    pub timeline: u32,
-    /// The server's history is that of the timeline up to here.
-    pub shared: Zxid,
-}
 
 impl Dispute {
     pub(super) fn object(self) -> String {

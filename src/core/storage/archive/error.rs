@@ -2,11 +2,19 @@
 
 use thiserror::Error;
 
-use super::dispute::Dispute;
 use super::format::LATER;
 use super::store::{Cause, StoreError};
 use crate::ids::Zxid;
 use crate::storage::error::StorageError;
+
+/// A timeline that a server shares only in part.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dispute {
+    /// The number of the timeline.
+    pub timeline: u32,
+    /// The server's history is that of the timeline up to here.
+    pub shared: Zxid,
+}
 
 /// Why an archive cannot be read or written.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]

@@ -39,8 +39,7 @@ mod verify;
 
 pub use archiver::{Archiver, Mode, Options, Status, spot_check};
 pub use attach::{Mark, Memory, own_timelines};
-pub use dispute::Dispute;
-pub use error::ArchiveError;
+pub use error::{ArchiveError, Dispute};
 pub use format::Stamp;
 pub use keep::Period;
 pub use load::{Loaded, Target, load};

@@ -1,6 +1,7 @@
 //! Tests the log core on a simulated disk, driven as the log thread drives it.
 
 mod background;
+mod copies;
 mod hold;
 mod lost;
 mod replaced_files;

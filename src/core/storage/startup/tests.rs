@@ -156,6 +156,21 @@ fn refusals() {
 }
 
 #[test]
+fn only_a_member_or_the_operator_goes_on_after_a_loss() {
+    let loss = Loss::Known { last: Zxid(3), known: Zxid(5) };
+    let plan_after = |role, has_initialize| {
+        let loaded = Loaded { standing: Saved, is_repeated: false, finding: loaded::Finding::Lacking(loss) };
+        let survey = Survey { loaded: Some(loaded), has_initialize, ..Survey::default() };
+        plan(&survey, &Policy { role, members: None, may_start_empty: true, has_archive: false })
+    };
+    assert_eq!(plan_after(Role::Member, false), Ok(vec![NoteLoss(loss), Serve(Saved)]));
+    for role in [Role::Standalone, Role::OnlyVoter] {
+        assert_eq!(plan_after(role, false), Err(Refusal::Loss(loss)));
+        assert_eq!(plan_after(role, true), Ok(vec![Serve(Saved)]));
+    }
+}
+
+#[test]
 fn a_discard_outranks_all_work_and_work_outranks_what_is_done() {
     let import = Intent::Import { replaces: None, promise: Promise::default() }.name();
     let names = ["restore.done.1.2", &import, "restore.reading", "restore.begun.1.2", "discard", "discard.begun.1"];

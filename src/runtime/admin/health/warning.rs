@@ -13,6 +13,9 @@ pub const LAG_MAX: u64 = 50_000;
 const DISK_FREE_PART: u64 = 10;
 const DISK_FREE_ENOUGH: u64 = 10 << 30;
 
+const FREE_INODES: &str =
+    "Remove small files of other programs from the volumes of dataDir and dataLogDir. `df -i` shows the inodes.";
+const SPARE_DISK: &str = "Check whether other programs use the disk. Every write waits for the log.";
 const STORE_LESS: &str =
     "`zoo-server top` names the znode. Store less in it, or raise jute.maxbuffer on all members and Java clients.";
 
@@ -139,16 +142,8 @@ impl Warning {
         match self {
             Self::DiskFull => ("disk_full", "the disk is full", FREE_DISK_SPACE),
             Self::DiskLow => ("disk_low", "the disk is nearly full", FREE_DISK_SPACE),
-            Self::InodesLow => (
-                "inodes_low",
-                "the file system has few or no inodes left",
-                "Remove small files of other programs from the volumes of dataDir and dataLogDir. `df -i` shows the inodes.",
-            ),
-            Self::DiskSlow => (
-                "disk_slow",
-                "the disk stalls repeatedly",
-                "Check whether other programs use the disk. Every write waits for the log.",
-            ),
+            Self::InodesLow => ("inodes_low", "the file system has few or no inodes left", FREE_INODES),
+            Self::DiskSlow => ("disk_slow", "the disk stalls repeatedly", SPARE_DISK),
             Self::MemoryLow => ("memory_low", "the memory for data is full", FREE_MEMORY),
             Self::TreeDiffered => (
                 "tree_differed",

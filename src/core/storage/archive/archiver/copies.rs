@@ -3,11 +3,9 @@
 //! A member that is behind also sees writes that it lacks. So only the server that orders the writes can tell: all that
 //! the archive had at some time was committed before, and a leader that a quorum has confirmed since then has it.
 
-use super::round::Attachment;
 use crate::ids::Zxid;
 use crate::storage::archive::attach::{self, Comparison};
-use crate::storage::archive::dispute::Dispute;
-use crate::storage::archive::error::ArchiveError;
+use crate::storage::archive::error::{ArchiveError, Dispute};
 use crate::storage::archive::source::{Committed, Local};
 use crate::storage::archive::store::Store;
 use crate::storage::archive::timeline::Timeline;
@@ -55,10 +53,10 @@ pub(super) enum Copies {
 
 impl Copies {
     /// Call this once per round. `now` is the time at which that began.
-    pub(super) fn watch(&mut self, attachment: &Attachment, committed: &Committed, now: Instant) {
-        let own = Surplus { timeline: attachment.timeline.number, end: attachment.timeline.end().zxid };
+    pub(super) fn watch(&mut self, own: &Timeline, later: Option<Surplus>, committed: &Committed, now: Instant) {
+        let own = Surplus { timeline: own.number, end: own.end().zxid };
         let is_lacking = |surplus: &Surplus| surplus.end > committed.zxid;
-        let Some(found) = attachment.later.into_iter().chain([own]).find(is_lacking) else {
+        let Some(found) = later.into_iter().chain([own]).find(is_lacking) else {
             *self = Self::NoSign;
             return;
         };

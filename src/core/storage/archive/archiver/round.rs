@@ -174,7 +174,7 @@ impl Archiver {
         };
         self.memory.mark = Some(Mark::of(&attachment.timeline, local));
         self.inspect(store, &mut attachment)?;
-        self.copies.watch(&attachment, &local.committed, now.instant);
+        self.copies.watch(&attachment.timeline, attachment.later, &local.committed, now.instant);
         self.sightings.note(&attachment.timeline, now.instant);
         let (tip, committed) = (attachment.timeline.tip, local.committed.zxid);
         let is_lacking = committed > attachment.verified.max(tip.last.zxid) || attachment.newest_snapshot.is_none();

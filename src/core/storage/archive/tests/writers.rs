@@ -164,15 +164,6 @@ fn the_lag_grows_while_the_store_is_away() {
     assert!(server.is_complete() && server.archived() == Some(Zxid(2)));
 }
 
-#[test]
-fn an_emptied_store_is_filled_again() {
-    let store = MemoryStore::default();
-    let mut server = archived_server(&store);
-    store.objects().clear();
-    server.round(&store);
-    server.assert_restores_newest(&store);
-}
-
 /// Ignores the condition of a write, as some S3 servers do.
 #[derive(Debug, Default)]
 struct Overwriting(MemoryStore);

@@ -1,6 +1,7 @@
 //! Tests how the log core measures the room on its volume, and makes room before it runs out.
 
 use super::*;
+use crate::storage::sim_disk::{Shown, Volumes};
 
 const CAPACITY: u64 = 2 << 20;
 
@@ -126,4 +127,39 @@ fn a_purge_outlasts_a_reload() {
     let files = rig.disk.list().expect("the simulated disk lists its files");
     let snapshots: Vec<_> = files.iter().filter_map(|file| snapshot_zxid(&file.name)).collect();
     assert_eq!(snapshots, [Zxid(rig.next - 1)]);
+}
+
+#[test]
+fn a_snapshot_that_was_sound_at_the_start_is_read_again_before_others_give_way() {
+    let options = Options { snapshots_retained: 3, ..options() };
+    let mut rig = rig_with(options.clone());
+    (0..3).for_each(|_| go_on(&mut rig));
+    let mut rig = Rig::over(rig.disk.restart(), options);
+    rig.settle();
+    let [oldest, older, newest] = rig.core.snapshots().try_into().expect("three snapshots");
+    rig.disk.rot(&snapshot_name(newest), BLOCK_LEN + 100, 1);
+    squeeze(&mut rig);
+    assert_eq!(rig.core.snapshots()[..2], [oldest, older]);
+}
+
+#[test]
+fn nothing_is_given_up_for_a_quota_that_is_gone() {
+    let quota = |log| Volumes { log, snapshots: None, shown: Shown::Plenty };
+    let mut rig = Rig::new(options());
+    rig.disk.set_volumes(quota(CAPACITY / 4));
+    rig.core.handle(Command::Keep(Some(Zxid::ZERO)));
+    (0..10).for_each(|_| go_on(&mut rig));
+    assert!(LogIndex::read(&mut rig.disk).expect("a log").reaches_back_to() > Some(Zxid::ZERO), "the quota was met");
+    rig.disk.set_volumes(quota(100 * CAPACITY));
+    let held = Zxid(rig.next - 1);
+    rig.core.handle(Command::Hold(Hold { after: held, bytes_max: u64::MAX, snapshot: None }));
+    // Without a snapshot, nothing but the need for room makes the log try the limit again.
+    for _ in 0..5 {
+        for _ in 0..400 {
+            rig.append(1);
+            rig.settle();
+        }
+        go_on(&mut rig);
+    }
+    assert_eq!(rig.records(held), (held.0 + 1..rig.next).collect::<Vec<_>>());
 }
