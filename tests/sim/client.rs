@@ -638,7 +638,7 @@ impl Client {
             self.forget_session();
             return Ok(Some(ClientAction::HangUp));
         }
-        if !cx.ledger.model.has_been(response.session) {
+        if !cx.ledger.model.has_been(response.session) && !cx.ledger.may_be_local(response.session) {
             return Err(format!("session {} is open and was never committed", response.session));
         }
         let is_back = self.session != SessionId::NONE;

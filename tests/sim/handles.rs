@@ -170,8 +170,7 @@ impl World {
         }
         let (now, tick) = (self.now, self.plan.tick());
         if output.is_greeting {
-            // A session that begins on a full disk gets its record with its first write.
-            let is_local = self.ledger.may_refuse_writes && !self.ledger.model.has_been(output.session);
+            let is_local = self.ledger.may_be_local(output.session);
             self.expiries.greeted(output, is_local || self.ledger.model.is_live(output.session), now);
         }
         let grace = tick * (u64::from(SYNC_LIMIT) + 1);

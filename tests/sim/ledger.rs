@@ -211,6 +211,11 @@ pub struct Ledger {
 type Verdict = Result<(), String>;
 
 impl Ledger {
+    /// A session that begins on a full disk gets its record with its first write.
+    pub fn may_be_local(&self, session: SessionId) -> bool {
+        self.may_refuse_writes && !self.model.has_been(session)
+    }
+
     pub fn new(servers: usize, first: Membership) -> Self {
         Self {
             configurations: BTreeMap::from([(first.version, first)]),

@@ -122,7 +122,6 @@ impl Configurations {
             answered.contains(&candidate)
                 && self.contains_quorum(answered)
                 && position.end() >= damaged_through
-                && former.is_none_or(|former| former.are_heard(answered, &complete))
                 && self.committed.suffices(answered, &complete)
                 && (was_never_active || newest.suffices(answered, &complete))
         };
@@ -130,7 +129,9 @@ impl Configurations {
         let may_overrule = complete.contains(&candidate)
             && self.committed.contains_quorum(complete.iter().copied())
             && (self.iter().all(|each| each.meets_every_quorum(&complete)) || self.lacks_proposal(position));
-        suffices(answered) || may_overrule && suffices(&(answered | ahead))
+        // What a server that is ahead has beyond the candidate may have been committed by the former voters.
+        former.is_none_or(|former| former.are_heard(answered, &complete))
+            && (suffices(answered) || may_overrule && suffices(&(answered | ahead)))
     }
 
     /// Whether the proposed reconfiguration is missing from the log of a candidate at `position`. The proposal counts

@@ -97,6 +97,9 @@ impl Voters {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ids::{Epoch, Zxid};
+    use crate::quorum::{Answers, Configurations};
+    use crate::wire::quorum::StateSummary;
 
     fn list(voters: impl IntoIterator<Item = i64>, more: &str) -> Membership {
         let lines: String = voters.into_iter().map(|id| format!("server.{id}=h{id}:2888:3888\n")).collect();
@@ -116,6 +119,34 @@ mod tests {
             }
             assert!(voters.are_heard(&subset(63), &BTreeSet::new()), "all have answered");
         }
+    }
+
+    #[test]
+    fn after_an_edit_no_former_quorum_can_have_more_than_the_candidate() {
+        let former = list(1..=5, "");
+        let voters = Voters::of(&former);
+        let subset = |bits: u32| (1..=5).filter(|id| bits >> (id - 1) & 1 == 1).map(ServerId).collect::<BTreeSet<_>>();
+        let mut begun = 0;
+        for size in 1..=4 {
+            let edited = Configurations::new(list(1..=size, "").into(), None);
+            for (answered, ahead) in (0..1 << (2 * size)).map(|bits| (subset(bits >> size), subset(bits % (1 << size))))
+            {
+                let answers = Answers {
+                    candidate: ServerId(1),
+                    position: StateSummary { current: Epoch(1), last: Zxid::new(Epoch(1), 1) },
+                    damaged_through: Zxid::ZERO,
+                    former: Some(&voters),
+                    answered: &answered,
+                    ahead: &(&ahead - &answered),
+                    recovering: &BTreeSet::new(),
+                };
+                if edited.may_begin_epoch(answers) {
+                    assert!(former.meets_every_quorum(&answered), "{answered:?} of {size}, and {ahead:?} are ahead");
+                    begun += 1;
+                }
+            }
+        }
+        assert!(begun > 0);
     }
 
     #[test]

@@ -34,20 +34,27 @@ fn writes_of_many_times_a_limit_that_the_file_system_does_not_show() {
 
 #[test]
 fn the_older_snapshots_outlast_a_damaged_newest_one() {
-    play(Plan { snapshot_txns_max: 20, ..on(VolumePlan::PLAIN, 1) }, |world| {
-        must_progress(world, "for some snapshots", 20, |_| true);
-        world.quiesce();
-        world.run_until(500_000, |_| false);
-        world.rot_snapshot(0);
-        for _ in 0..10 {
-            world.crowd(0, 0, 0);
-            world.run_until(300_000, |_| false);
-        }
-        world.down(&[0]);
-        world.heal(&[]);
-        world.up(&[0]);
-        assert!(world.servers[0].process.is_some(), "the server does not start");
-    });
+    for is_restarted in [false, true] {
+        play(Plan { snapshot_txns_max: 20, ..on(VolumePlan::PLAIN, 1) }, |world| {
+            must_progress(world, "for some snapshots", 20, |_| true);
+            world.quiesce();
+            // The start reads the snapshot while it is still sound.
+            if is_restarted {
+                world.down(&[0]);
+                world.up(&[0]);
+            }
+            world.run_until(500_000, |_| false);
+            world.rot_snapshot(0);
+            for _ in 0..10 {
+                world.crowd(0, 0, 0);
+                world.run_until(300_000, |_| false);
+            }
+            world.down(&[0]);
+            world.heal(&[]);
+            world.up(&[0]);
+            assert!(world.servers[0].process.is_some(), "the server does not start");
+        });
+    }
 }
 
 /// Its tree gets ahead of its log, so it can take no snapshot of its own.

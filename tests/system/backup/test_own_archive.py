@@ -13,7 +13,7 @@ from tests.system.lib.wait import holds_for, wait_for
 
 def test_nothing_is_archived_onto_a_bare_mount_point(start_server, tmp_path):
     store, volume = tmp_path / "mounted", tmp_path / "unmounted"
-    server = start_server(archiving(store, interval="50ms"))
+    server = start_server(archiving(store, interval="100ms"))
     wait_archived(server, write(server))
     server.stop()
     store.rename(volume)
@@ -22,7 +22,7 @@ def test_nothing_is_archived_onto_a_bare_mount_point(start_server, tmp_path):
     last = write(server)
     wait_for("the warning", lambda: is_warned(server))
     assert "--new-timeline" in backup("create", server.config_file, code=1)
-    holds_for("the warning", lambda: is_warned(server), 40 * 0.05)
+    holds_for("the warning", lambda: is_warned(server), 40 * 0.1)
     assert not any(store.iterdir())
     volume.replace(store)
     wait_for("the archive goes on", lambda: not is_warned(server) and figure(server, "archived_zxid") == last)

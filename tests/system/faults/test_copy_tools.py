@@ -23,8 +23,8 @@ TOOLS = {
     "tar": 'rm -rf "$2" && mkdir "$2" && tar -C "$1" -cf - . | tar -C "$2" -xf -',
     "cpio": 'rm -rf "$2" && mkdir "$2" && cd "$1" && find . | cpio --quiet -pdma "$2"',
 }
-# A running server writes, renames and removes files meanwhile.
-HARMLESS = re.compile("No such file|vanished|changed as we read|File removed before|was modified while being copied")
+# A running server writes, renames and removes files meanwhile. One that stops gives its last files the next second.
+HARMLESS = re.compile("No such file|vanished|changed as we read|File removed before|was modified while being|s in the future")
 
 
 def copy(tool, source, target):

@@ -130,19 +130,6 @@ fn a_purge_outlasts_a_reload() {
 }
 
 #[test]
-fn a_snapshot_that_was_sound_at_the_start_is_read_again_before_others_give_way() {
-    let options = Options { snapshots_retained: 3, ..options() };
-    let mut rig = rig_with(options.clone());
-    (0..3).for_each(|_| go_on(&mut rig));
-    let mut rig = Rig::over(rig.disk.restart(), options);
-    rig.settle();
-    let [oldest, older, newest] = rig.core.snapshots().try_into().expect("three snapshots");
-    rig.disk.rot(&snapshot_name(newest), BLOCK_LEN + 100, 1);
-    squeeze(&mut rig);
-    assert_eq!(rig.core.snapshots()[..2], [oldest, older]);
-}
-
-#[test]
 fn nothing_is_given_up_for_a_quota_that_is_gone() {
     let quota = |log| Volumes { log, snapshots: None, shown: Shown::Plenty };
     let mut rig = Rig::new(options());

@@ -12,6 +12,7 @@
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Write};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::thread;
@@ -107,6 +108,12 @@ impl FolderLock {
         let lock = |file: io::Result<File>| file.and_then(Flock::try_new).map_err(failed("locking it"));
         owner::create_folders(folder).map_err(failed("creating it"))?;
         let path = folder.join(LOCK_FILE);
+        // A backup of hard links shares the file, and so would share the lock. Nobody runs here if the directory is free.
+        if path.metadata().is_ok_and(|file| file.nlink() > 1) {
+            directory =
+                directory.map_or_else(|| lock(File::open(folder)).map(|it| it.map(Arc::new)), |it| Ok(Some(it)))?;
+            let _ = directory.as_ref().map(|_| std::fs::remove_file(&path));
+        }
         let file = lock(OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path))?;
         let mut file = file.ok_or_else(|| in_use(folder))?;
         owner::hand_over(&path);
