@@ -148,14 +148,19 @@ impl DataDir {
         let [mut snapshots, mut logs] = self.apache_folders();
         let mut found =
             folder::read(&mut snapshots, &mut logs, &how, &mut progress_log())?.ok_or(Error::NoApacheData)?;
-        if self.is_single_backup(apache) || folder == log_folder && self.is_apache_blank() {
-            // No log has ever continued that file.
+        let is_planted = self.is_single_backup(apache) || folder == log_folder && self.has_only_a_snapshot(apache);
+        if is_planted {
             found.loss_warnings.clear();
         } else if !is_mounted && found.loss_warnings.is_empty() {
             found.loss_warnings.push(format!("{} does not exist. Is dataLogDir mounted?", log_folder.display()));
         }
         log_findings(&found);
-        let verdict = startup::Import::judge(&found, self.role, is_accepted);
+        // A member cannot tell whether the others have got the same file.
+        let is_chosen = is_planted && apache.snapshot > Zxid::ZERO;
+        let verdict = match startup::Import::judge(&found, self.role, is_accepted) {
+            Ok(startup::Import::Whole) if is_chosen => Ok(startup::Import::Accepted),
+            verdict => verdict,
+        };
         let last = found.tree.view().zxid();
         let epochs = is_member.then(|| epochs_of(apache, last)).transpose().map_err(ReadError::Storage)?;
         let epochs = epochs.map(|epochs| match verdict {
@@ -171,8 +176,20 @@ impl DataDir {
     /// Whether Apache's folder has nothing but a backup. Beside other snapshots, such a file is the newest one of a server
     /// whose log is missing.
     pub(super) fn is_single_backup(&self, apache: &FolderSummary) -> bool {
+        self.has_one_snapshot() && self.lone_file(apache).is_some()
+    }
+
+    /// Whether nothing shows that a server has run on this file. Operators restore a snapshot by putting it there alone.
+    fn has_only_a_snapshot(&self, apache: &FolderSummary) -> bool {
+        let [_, mut logs] = self.apache_folders();
+        self.has_one_snapshot()
+            && apache.current.is_none()
+            && folder::logs(&mut logs).is_ok_and(|names| names.is_empty())
+    }
+
+    fn has_one_snapshot(&self) -> bool {
         let [mut snapshots, _] = self.apache_folders();
-        folder::snapshots(&mut snapshots).is_ok_and(|names| names.len() == 1) && self.lone_file(apache).is_some()
+        folder::snapshots(&mut snapshots).is_ok_and(|names| names.len() == 1)
     }
 
     /// Checks that the newest of Apache's snapshots may be restored, although no log continues it.

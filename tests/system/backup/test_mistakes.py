@@ -90,12 +90,13 @@ def test_a_clone_cannot_prune_the_archive_of_its_original(start_server, new_serv
     # Each takes half of the clone's period, so the original's snapshot is long due.
     archive_snapshots(6)
     assert objects(tmp_path).items() >= before.items()
-    assert [timeline["retention"] for timeline in timelines(tmp_path)] == ["14d"]
+    wait_for("the original objects", lambda: any(tmp_path.glob("1/dispute/*")))
+    assert "retention: 14d" in backup("list", tmp_path, code=1)
     assert clone.log().count("the archive has a longer retention") == 1
 
     original.stop()
     assert "would go from 14d to 1s" in backup("prune", tmp_path, "--keep", "1s", "--dry-run")
-    assert "retention: 14d" in backup("list", tmp_path)
+    assert "retention: 14d" in backup("list", tmp_path, code=1)
     assert "has gone from 14d to 1s" in backup("prune", tmp_path, "--keep", "1s")
     newest = max(tmp_path.glob("1/snapshot/0*"))
     wait_for("the shorter period applies", lambda: write(clone) and not newest.exists(), every=0.1)

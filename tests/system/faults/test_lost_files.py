@@ -10,7 +10,7 @@ import pytest
 
 from tests.system.lib.client import OK, Client, Gone
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import data_files, used_segments
+from tests.system.lib.damage import BLOCK, data_files, used_segments
 from tests.system.lib.wait import wait_for
 
 # Segments of the shortest possible length, about 20 MiB. The server ticks every 50 ms.
@@ -255,15 +255,21 @@ def test_lost_files_ensemble(new_ensemble):
             writer.check(member)
 
 
-def test_touched_file_of_a_needed_follower(new_ensemble):
+def test_overwritten_file_of_a_needed_follower(new_ensemble):
     """The quorum waits for a follower, whose log waits for a snapshot. Writes go on although no timeout expires."""
     ensemble = new_ensemble(config={"syncLimit": 1000})
     leader = ensemble[ensemble.start()]
     follower, other = (member for member in ensemble.members.values() if member is not leader)
     other.kill()
     writer = Writer(leader)
+
+    def overwrite():
+        with open(current_segment(follower.data_folder), "r+b") as file:
+            file.seek(BLOCK)
+            file.write(b"overwritten")
+
     with writer.writing():
-        wait_for("the follower notices", lambda: os.utime(current_segment(follower.data_folder)) or "(modified)" in follower.log())
+        wait_for("the follower notices", lambda: "(modified)" in follower.log() or overwrite())
         wait_for("the follower restores its files", lambda: restores(follower))
         wait_for("the ensemble accepts writes", lambda: accepts_a_write(leader))
     ensemble.kill(*ensemble.ids)
