@@ -641,6 +641,11 @@ impl Client {
         if !cx.ledger.model.has_been(response.session) && !cx.ledger.may_be_local(response.session) {
             return Err(format!("session {} is open and was never committed", response.session));
         }
+        // Such a session has no record that would decide the timeline, so no model could judge what it reads.
+        if cx.ledger.may_be_local(response.session) && cx.ledger.is_undecided() {
+            self.forget_session();
+            return Ok(Some(ClientAction::HangUp));
+        }
         let is_back = self.session != SessionId::NONE;
         if is_back && response.session != self.session {
             return Err(format!("session {} was asked for, {} is open", self.session, response.session));

@@ -127,8 +127,10 @@ impl World {
         }
         if !own.rot.is_interrupted {
             let damaged = (self.ledger.disk_states[server].clone(), std::mem::take(&mut own.rot.flips));
-            if salvage::saved_epochs(disk).map_err(Refusal::Unreadable)?.is_some_and(|saved| !saved.has_damaged_files())
-            {
+            // A member that waits only because it has lost its log has set nothing aside yet.
+            let is_first = count_damaged(disk) == 0;
+            let saved = salvage::saved_epochs(disk).map_err(Refusal::Unreadable)?;
+            if saved.is_some_and(|saved| is_first || !saved.has_damaged_files()) {
                 own.rot.aside = Some(damaged);
             }
             own.trust = Trust::Recovering;

@@ -91,6 +91,11 @@ impl Ledger {
         })
     }
 
+    /// Whether an operator has replaced data, and no server has shown a new record since.
+    pub const fn is_undecided(&self) -> bool {
+        self.timeline.undecided.is_some()
+    }
+
     /// Call this when `server` shows the state at `zxid`. Returns whether the timeline is decided.
     pub(super) fn decide_timeline(&mut self, server: usize, zxid: Zxid) -> Result<bool, String> {
         let Some(undecided) = &mut self.timeline.undecided else { return Ok(true) };

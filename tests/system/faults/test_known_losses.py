@@ -101,6 +101,12 @@ def test_records_behind_a_hole_in_a_copy(start_server, new_server):
     check_refused(spare, first.name)
 
 
+def separate_copies(server):
+    said = check_refused(server, "mixes the files of two copies")
+    for name in said.partition("move the earlier files out of zoo-1: ")[2].splitlines()[0].split():
+        Path(server.data_folder, "zoo-1", name).unlink()
+
+
 def test_a_copy_that_was_written_over_an_earlier_one(start_server, new_server):
     """The server has got a new disk between two runs of a job that never deletes."""
     spare = new_server(SMALL)
@@ -111,11 +117,30 @@ def test_a_copy_that_was_written_over_an_earlier_one(start_server, new_server):
         server.stop()
         shutil.copytree(server.data_folder, spare.data_folder, dirs_exist_ok=True)
     assert "mixes" in str(zoo_server("log", "verify", spare.data_folder))
-    said = check_refused(spare, "mixes the files of two copies")
-    for name in said.partition("move the earlier files out of zoo-1: ")[2].splitlines()[0].split():
-        Path(spare.data_folder, "zoo-1", name).unlink()
+    separate_copies(spare)
     check_accepted(spare)
     writer.check(spare)
+
+
+def test_members_do_not_take_mixed_copies_for_damage(new_ensemble, temp_folder):
+    ensemble = new_ensemble(config=SMALL)
+    ensemble.start([2, 3])
+    ensemble.start([1])
+    for megabytes in (50, 0):
+        writer = Writer(ensemble[1])
+        writer.fill(megabytes)
+        ensemble.stop(1)
+        shutil.copytree(ensemble[1].data_folder, temp_folder, dirs_exist_ok=True)
+        ensemble.wipe(1)
+        ensemble.start([1])
+    ensemble.kill(*ensemble.ids)
+    ensemble.restore(1, temp_folder)
+    Path(ensemble[1].data_folder, "myid").write_text("1")
+    separate_copies(ensemble[1])
+    for identity in (2, 3):
+        ensemble.restore(identity, ensemble[1].data_folder)
+    ensemble.start()
+    writer.check(ensemble[1])
 
 
 @pytest.mark.parametrize("mistake", ["nested", "no log", "reset"])

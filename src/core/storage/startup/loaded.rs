@@ -50,8 +50,11 @@ impl Survey {
                 Loss::of(found, self.witness, committed).map_or(Finding::Whole, Finding::Lacking)
             }
             Err(error) => {
-                let remedy = if options.is_member { salvage::remedy(disk, error)? } else { Remedy::AskOperator };
-                Finding::Unreadable(Refusal::of_error(disk, error.clone()), remedy)
+                let refusal = Refusal::of_error(disk, error.clone());
+                // Mixed files are intact, and all members may have got them.
+                let may_be_damage = options.is_member && !matches!(refusal, Refusal::Mixed { .. });
+                let remedy = if may_be_damage { salvage::remedy(disk, error)? } else { Remedy::AskOperator };
+                Finding::Unreadable(refusal, remedy)
             }
         };
         self.loaded = Some(Loaded { standing, is_repeated, finding });
