@@ -168,6 +168,8 @@ pub struct Election {
     trust: Trust,
     /// This server's acceptedEpoch at the time when it began to collect the other servers' votes (see `listening`).
     accepted_epoch: Epoch,
+    /// The epoch of records that this server has lost, but that may still exist.
+    lost_epoch: Epoch,
     /// Set while this server is *listening*: it collects the other servers' votes before it votes itself.
     listening: Option<Listening>,
     /// The best candidate that the other servers reported while this server was listening. This server uses that
@@ -224,6 +226,7 @@ impl Election {
             own: nobody,
             trust: Trust::Complete,
             accepted_epoch: Epoch(0),
+            lost_epoch: Epoch(0),
             listening: None,
             vote_floor: None,
             proposal: nobody,
@@ -560,10 +563,13 @@ impl Election {
         }
         let own_zxid = if is_participant { self.own.zxid } else { Zxid(i64::MIN) };
         let is_candidate = self.membership().is_participant(self.options.my_id) && self.own.zxid != LOST;
+        // Nobody counts the vote of a server that listens. It shows empty servers that their ensemble is not new.
+        let lost_epoch = self.listening.as_ref().map(|_| i64::from(self.lost_epoch.0));
+        let own_epoch = lost_epoch.map_or(self.own.peer_epoch, |lost| lost.max(self.own.peer_epoch));
         Vote {
             leader: if is_candidate { self.options.my_id } else { NOBODY },
             zxid: if self.listening.is_some() { LOST } else { own_zxid },
-            peer_epoch: if is_participant { self.own.peer_epoch } else { i64::MIN },
+            peer_epoch: if is_participant { own_epoch } else { i64::MIN },
             election_epoch: self.round,
             state: ServerState::Looking,
             version: 0,

@@ -57,6 +57,13 @@ impl DataDir {
         Ok(recovered.map(|recovered| (recovered, timing)))
     }
 
+    /// Loads the data only to see whether a start would find a defect.
+    pub(super) fn check_is_whole(&self, disk: &mut dyn Disk) -> Result<(), Error> {
+        let mut survey = self.survey()?;
+        self.load(disk, &mut survey, Standing::Saved)?;
+        survey.defect().map_or(Ok(()), |defect| Err(defect.into()))
+    }
+
     /// Says what was loaded, and opens the log for writing.
     pub(super) fn open_log(
         &self,
@@ -94,7 +101,7 @@ impl DataDir {
     /// Runs [`salvage::repair`], and logs its progress.
     ///
     /// # Errors
-    /// The outer error means that the folder cannot be used, for example because the server runs.
+    /// The outer error means that the folder cannot be used, for example because the server runs, or its log is an older copy.
     pub fn repair(
         &self,
         sources: &mut [Box<dyn Source>],
@@ -104,8 +111,11 @@ impl DataDir {
         let log_ids = [process::random(), process::random()];
         let how = RepairOptions { recovery: self.recovery.clone(), log: self.log.clone(), accepts_loss, log_ids };
         let repaired = salvage::repair(disk, sources, &how, &mut progress_log());
-        if matches!(repaired, Ok(Some(_))) {
-            has_log_file::forget(&self.layout);
+        match repaired {
+            Ok(Some(_)) => has_log_file::forget(&self.layout),
+            // An older copy of the log has no damage either.
+            Ok(None) => self.check_is_whole(disk)?,
+            Err(_) => {}
         }
         Ok(repaired)
     }

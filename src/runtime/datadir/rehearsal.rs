@@ -1,9 +1,11 @@
 //! Follows the plan of a start without changing anything.
 
+use zoo_core::ids::Zxid;
 use zoo_core::storage::archive;
 use zoo_core::storage::startup::{self, Apache, Comparison, Import, Refusal, Step, Survey, Trace};
 
 use super::error::Error;
+use super::has_log_file;
 use super::lock::DataDir;
 use super::start::is_empty;
 use crate::os::fs::disk::FolderLock;
@@ -14,6 +16,8 @@ use crate::os::fs::read_only::ReadOnlyFolder;
 pub enum Rehearsal {
     /// It would load this server's data, or begin without any.
     Loads,
+    /// It would go on without a part of the data, because the file `initialize` exists.
+    AcceptsLoss,
     /// It would import Apache's data.
     Imports,
     /// It would first complete a discard, an import or a restore.
@@ -54,10 +58,21 @@ impl DataDir {
                     (Step::OutwaitPromises | Step::SetDamageAside | Step::NoteLoss(_), _) => {
                         return Err(survey.defect().expect("these steps follow a defect").into());
                     }
+                    (Step::Serve(_), _) if survey.lacks_writes() => return Ok(Rehearsal::AcceptsLoss),
                     (Step::Serve(_), _) => return Ok(Rehearsal::Loads),
                 }
             }
         }
+    }
+
+    /// Checks that the data of a stopped server, whose log reaches `end`, lacks nothing that it knows of.
+    ///
+    /// # Errors
+    /// If the log is an older copy.
+    pub fn check_reaches(&self, end: Zxid) -> Result<(), Error> {
+        // A truncation also ends the log earlier, and only loading can tell.
+        let is_suspect = has_log_file::read(&self.layout).is_some_and(|witness| witness.0.through.zxid > end);
+        if is_suspect { self.check_is_whole(&mut self.read_only()) } else { Ok(()) }
     }
 
     fn read_only(&self) -> ReadOnlyFolder {
@@ -68,10 +83,14 @@ impl DataDir {
     fn rehearse_import(&self, comparison: &Comparison) -> Result<Rehearsal, Error> {
         if comparison.lone_file.is_some() {
             self.check_backup(&comparison.apache, None)?;
-        } else if let Import::Lacking(problem) = self.read_apache(&comparison.apache, None)?.verdict? {
-            return Err(Refusal::ImportLoss(problem).into());
+            return Ok(Rehearsal::Imports);
         }
-        Ok(Rehearsal::Imports)
+        let reading = self.read_apache(&comparison.apache, None)?;
+        match reading.verdict? {
+            Import::Lacking(problem) => Err(Refusal::ImportLoss(problem).into()),
+            Import::Accepted if !reading.found.loss_warnings.is_empty() => Ok(Rehearsal::AcceptsLoss),
+            Import::Whole | Import::Accepted => Ok(Rehearsal::Imports),
+        }
     }
 
     /// A store that does not answer shows no trace. The caller checks the store.

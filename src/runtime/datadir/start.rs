@@ -7,7 +7,7 @@ use zoo_core::storage::disk::Disk;
 use zoo_core::storage::engine::LogCore;
 use zoo_core::storage::intent::Intent;
 use zoo_core::storage::recovery::Recovered;
-use zoo_core::storage::startup::{self, Apache, Loss, Role, Standing, Step, Survey, Trace};
+use zoo_core::storage::startup::{self, Apache, Loss, Refusal, Role, Standing, Step, Survey, Trace};
 use zoo_core::storage::{recovery, salvage, timeline};
 
 use super::archived;
@@ -143,6 +143,13 @@ impl Locked<'_> {
         // From here on, the loss that the operator or the epochs have accepted shows no more.
         let has_log_file = HasLogFile::begin(layout, &core);
         if survey.has_initialize {
+            if survey.lacks_writes() {
+                tracing::warn!(
+                    target: "storage",
+                    last_zxid = %last.unwrap_or_default(), problem = %survey.defect().unwrap_or(Refusal::LogLost),
+                    "found the file initialize in dataDir, starting without the later writes"
+                );
+            }
             record::remove_marker(&layout.beside(INITIALIZE))?;
         }
         if standing == Standing::AwaitsData && inquiry.is_none() {

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::replica;
-use zoo_core::storage::archive;
+use zoo_core::storage::archive::{self, ArchiveError};
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{self, DataDir, Finished, Rehearsal, archived};
@@ -110,7 +110,7 @@ fn start(args: &RunArgs) -> Result<Option<Started>, Failure> {
     if args.check {
         check_keys(&config, args.allow_unknown_keys)?;
         refresh::check(&config.monitors)?;
-        let backup = config.archive.as_ref().map_or_else(|| Ok("off".to_owned()), check_store)?;
+        let backup = config.archive.as_ref().map_or_else(|| Ok("off".to_owned()), |it| check_store(it, &config))?;
         let start = check_data(&config)?;
         let text = check_text(&config, &backup, start);
         Output { json: args.json }.result(&format!("{text}\n"), &check_json(&config, &backup, start));
@@ -265,6 +265,7 @@ fn check_data(config: &Config) -> Result<&'static str, Failure> {
     })?;
     Ok(match rehearsal {
         Rehearsal::Loads => "finds nothing wrong with the data",
+        Rehearsal::AcceptsLoss => "LOSES WRITES, because the file initialize in dataDir accepts that",
         Rehearsal::Imports => "imports version-2",
         Rehearsal::Completes => "completes an unfinished operation; the data was not read",
         Rehearsal::InUse => "is not refused; a server is running, so its log and snapshots were not read",
@@ -272,8 +273,14 @@ fn check_data(config: &Config) -> Result<&'static str, Failure> {
 }
 
 /// Reads the store, and describes it. `--check` changes nothing, so it cannot tell whether writes would work.
-fn check_store(store: &Location) -> Result<String, Failure> {
-    let exists = archive::exists(&*store.open()).map_err(|error| {
+fn check_store(store: &Location, config: &Config) -> Result<String, Failure> {
+    let objects = store.open();
+    let mark = archived::recall(&config::folder(&config.folders.data_dir), &store.to_string()).mark;
+    let exists = archive::exists(&*objects).and_then(|exists| match mark {
+        Some(mark) if archive::is_blank(&*objects)? => Err(ArchiveError::Absent(mark.number)),
+        _ => Ok(exists),
+    });
+    let exists = exists.map_err(|error| {
         let advice = format!(
             "{}. Run this check with the server's user and variables, or leave the store out with -D zoo.backup.store=",
             error.advice()

@@ -7,6 +7,7 @@ import pytest
 
 from tests.system.backup.helpers import archiving, backup, figure, is_warned, restore, spans, wait_archived, write
 from tests.system.lib.client import OK, Client
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.ensemble import copy_folder
 from tests.system.lib.wait import holds_for, wait_for
 
@@ -22,6 +23,7 @@ def test_nothing_is_archived_onto_a_bare_mount_point(start_server, tmp_path):
     last = write(server)
     wait_for("the warning", lambda: is_warned(server))
     assert "--new-timeline" in backup("create", server.config_file, code=1)
+    assert "archive is gone" in zoo_server("run", server.config_file, "--check").stderr
     holds_for("the warning", lambda: is_warned(server), 40 * 0.1)
     assert not any(store.iterdir())
     volume.replace(store)
@@ -30,7 +32,7 @@ def test_nothing_is_archived_onto_a_bare_mount_point(start_server, tmp_path):
 
     store.rename(volume)
     wait_for("the warning", lambda: is_warned(server))
-    backup("create", server.config_file, "--new-timeline")
+    assert "warning" not in backup("create", server.config_file, "--new-timeline")
     wait_archived(server, write(server))
     wait_for("no warning", lambda: not is_warned(server))
 
@@ -61,7 +63,8 @@ def test_a_restore_does_not_take_a_clone_for_its_idle_original(new_ensemble, new
 
     wait_for("the original objects", lambda: is_warned(leader) and "two servers with different data" in leader.log())
     original.kill(*original.ids)
-    assert "two servers with different data" in backup("list", tmp_path, code=1)
+    for command in ("list", "verify"):
+        assert "two servers with different data" in backup(command, tmp_path, code=1)
     restored = new_server()
     shared = re.search("only up to (0x[0-9a-f]+)", restore(tmp_path, restored, code=1))[1]
     assert int(shared, 16) == last

@@ -79,8 +79,8 @@ def test_every_copy_has_the_earlier_writes(start_server, new_server, temp_folder
 
 
 @pytest.mark.copy_tools
-@pytest.mark.parametrize("megabytes", [0, 25], ids=["idle", "finished"])
-def test_a_mirror_gets_the_write_in_the_second_of_its_last_run(start_server, new_server, temp_folder, megabytes):
+@pytest.mark.parametrize("fate", ["idle", "finished", "linked"])
+def test_a_mirror_gets_the_write_in_the_second_of_its_last_run(start_server, new_server, temp_folder, fate):
     server = start_server(SMALL)
     writer = Writer(server)
     mirror = Path(temp_folder, "mirror")
@@ -89,8 +89,10 @@ def test_a_mirror_gets_the_write_in_the_second_of_its_last_run(start_server, new
     copied = mirror / "zoo-1" / segment.name
     copy("rsync", server.data_folder, mirror)
     writer.write()
-    if megabytes:
-        writer.fill(megabytes)
+    if fate == "finished":
+        writer.fill(25)
+    if fate == "linked":
+        copy("links", server.data_folder, Path(temp_folder, "links"))
     # As if the last run had come just before the last write, however slow this machine is.
     times = segment.stat()
     os.utime(copied, ns=(times.st_atime_ns, times.st_mtime_ns // 10**9 * 10**9 - (times.st_mtime_ns % 10**9 == 0)))

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.system.ensemble.writes import QUICK, check_serve, check_wait, write
+from tests.system.ensemble.writes import QUICK, check_serve, check_wait, start_in_turn, write
 from tests.system.faults.test_lost_files import SMALL, Writer
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.damage import BLOCK, overwrite, used_length, used_segments
+from tests.system.lib.damage import BLOCK, flip_bit_in, overwrite, used_length, used_segments
 from tests.system.lib.ensemble import copy_folder
 
 
@@ -49,6 +49,9 @@ def test_an_older_volume_of_the_log(start_server, temp_folder, has_snapshots):
     log.rename(log.with_name("new"))
     old.rename(log)
     assert "initialize" in check_refused(server, "the transaction log is an older copy")
+    for command in ("repair",), ("backup", "create", "--to", Path(temp_folder, "archive")):
+        done = zoo_server(*command, server.config_file)
+        assert done.returncode == 3, done
 
     log.rename(old)
     log.with_name("new").rename(log)
@@ -61,7 +64,9 @@ def test_an_older_volume_of_the_log(start_server, temp_folder, has_snapshots):
     shutil.rmtree(log)
     old.rename(log)
     Path(server.data_folder, "initialize").touch()
+    assert "LOSES WRITES" in zoo_server("run", server.config_file, "--check").stdout
     check_accepted(server)
+    assert "starting without the later writes" in server.log()
     early.check(server)
     server.kill()
     check_accepted(server)
@@ -84,6 +89,20 @@ def test_a_member_with_an_older_volume_of_the_log_waits_for_the_writes(new_ensem
     check_wait(ensemble, [1])
     ensemble.start([2])
     check_serve(ensemble, ensemble.ids, names)
+
+
+def test_empty_members_do_not_begin_anew_beside_one_with_damaged_files(new_ensemble):
+    ensemble = new_ensemble(config=QUICK)
+    ensemble.start([2, 3])
+    ensemble.start([1])
+    write(ensemble, 1, "early", 20)
+    write(ensemble, 1, "late", 20)
+    ensemble.shut_down(1, 2, 3)
+    ensemble.wipe(2)
+    ensemble.wipe(3)
+    flip_bit_in(used_segments(ensemble[1].data_folder)[-1], b"/early-5")
+    start_in_turn(ensemble, ensemble.ids)
+    check_wait(ensemble, ensemble.ids)
 
 
 def test_records_behind_a_hole_in_a_copy(start_server, new_server):

@@ -56,6 +56,11 @@ impl Election {
         self.vote_if_ready(now);
     }
 
+    /// Call this before [`Self::listen`], with the end of this server's damaged or missing files, or with zero.
+    pub const fn note_lost_records(&mut self, through: Zxid) {
+        self.lost_epoch = through.epoch();
+    }
+
     /// If this server is a voter, starts listening: it collects the other servers' votes before it votes itself.
     fn begin_to_listen(&mut self) {
         self.listening = self.membership().is_participant(self.options.my_id).then(Listening::default);

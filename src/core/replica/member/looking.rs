@@ -55,6 +55,7 @@ impl Looking {
         if designated.is_none() {
             cx.stats.count_election();
         }
+        cx.election.note_lost_records(cx.disk.epochs().damaged_through);
         match (designated, trust::current(cx)) {
             (Some(leader), _) => cx.election.designate(leader, log_end, current),
             (None, Trust::Complete) => cx.election.start(now, log_end, current),

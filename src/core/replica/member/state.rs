@@ -3,6 +3,7 @@
 
 mod invariants;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -485,6 +486,8 @@ impl Member {
     pub(crate) fn report(&self, common: &Common) -> EnsembleReport {
         let voters = self.configurations.active().participants().count() as u64;
         let former = self.disk.pending_epochs().voters.replaced_by(self.configurations.active());
+        let alone = BTreeSet::from([self.options.my_id()]);
+        let former = former.filter(|former| !former.are_heard(&alone, &alone));
         let history = HistoryReport {
             former_voters: former.map(|former| former.ids().collect()).unwrap_or_default(),
             trust: self.trust(common),

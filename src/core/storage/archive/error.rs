@@ -1,5 +1,7 @@
 //! The errors of the archive, with their remedies.
 
+use std::fmt;
+
 use thiserror::Error;
 
 use super::format::LATER;
@@ -14,6 +16,17 @@ pub struct Dispute {
     pub timeline: u32,
     /// The server's history is that of the timeline up to here.
     pub shared: Zxid,
+}
+
+impl fmt::Display for Dispute {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { timeline, shared } = *self;
+        if shared == Zxid::ZERO {
+            write!(f, "the server of an earlier timeline was still running when timeline {timeline} had begun")
+        } else {
+            write!(f, "one of them shares timeline {timeline} only up to {shared}")
+        }
+    }
 }
 
 /// Why an archive cannot be read or written.
@@ -58,10 +71,7 @@ pub enum ArchiveError {
     #[error("this server's archive is gone: it has written timeline {0} to this store, which is now empty")]
     Absent(u32),
     /// A running server has found writes in the archive that are not its own.
-    #[error(
-        "two servers with different data have used this archive: one of them shares timeline {} only up to {}",
-        .0.timeline, .0.shared
-    )]
+    #[error("two servers with different data have used this archive: {0}")]
     Disputed(Dispute),
     /// The objects are whole, but they do not cover the target. The text says what they cover.
     #[error("{0}")]

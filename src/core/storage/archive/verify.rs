@@ -55,6 +55,12 @@ pub fn verify(
             Replay { store, timeline: &timeline, options, progress, found: &mut found, snapshots, applied: None }
                 .run()?;
             found.check_snapshots(store, &timeline, numbers.last() == Some(&number))?;
+            if numbers.last() == Some(&number) {
+                match timeline.check_undisputed(store, Zxid::MAX) {
+                    Err(dispute @ ArchiveError::Disputed(_)) => found.problems.push(dispute),
+                    checked => checked?,
+                }
+            }
             if found.problems.len() == known.0 || attempts_left == 0 || !is_trimmed_since(store, &timeline) {
                 break;
             }

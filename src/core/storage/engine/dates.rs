@@ -45,12 +45,8 @@ impl Dates {
         dating: Dating,
     ) -> Option<FileStat> {
         self.shown = self.shown.max(known.modified);
-        // The guard must first look at what another program has done. A link belongs to a backup.
-        if !self.is_due
-            || known.is_linked
-            || disk.stat(name) != Some(known)
-            || !disk.date_after(name, self.shown, dating)
-        {
+        // The guard must first look at what another program has done.
+        if !self.is_due || disk.stat(name) != Some(known) || !disk.date_after(name, self.shown, dating) {
             return None;
         }
         let dated = disk.stat(name).filter(|dated| dated.identity == known.identity)?;

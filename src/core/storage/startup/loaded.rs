@@ -61,6 +61,11 @@ impl Survey {
         Ok(recovered.ok())
     }
 
+    /// Whether the server would serve without writes that it has known, once the data is loaded.
+    pub fn lacks_writes(&self) -> bool {
+        self.is_log_lost() || self.defect().is_some()
+    }
+
     /// Why the data that was loaded last is not whole.
     pub fn defect(&self) -> Option<Refusal> {
         match &self.loaded.as_ref()?.finding {

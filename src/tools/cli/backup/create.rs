@@ -81,6 +81,9 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         || folders.iter_mut().try_for_each(ReadOnlyFolder::hold).map_err(|error| unreadable(&options, &error));
     hold()?;
     let (committed, end) = find_committed(args, &options)?;
+    if !is_running(&options) {
+        options.data_dir().check_reaches(end).map_err(|error| data_failed(&error, &config))?;
+    }
     hold()?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
     let memory = recall(&store, config.archive.as_ref(), &options).map_err(|error| failure(&store, &error))?;

@@ -326,7 +326,9 @@ impl Archiver {
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
         let chosen = self.choose(store, &root, local, now)?;
-        self.check_for_loss(&root, chosen.as_ref(), now);
+        if self.options.mode != Mode::NewTimeline {
+            self.check_for_loss(&root, chosen.as_ref(), now);
+        }
         let timeline = match chosen {
             Some(timeline) => timeline,
             None => {

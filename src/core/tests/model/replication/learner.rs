@@ -241,7 +241,9 @@ impl Rules {
             return (if is_recovering { Trust::Recovering } else { own.data.trust }, Files::New);
         }
         let listens = self.active(own.files).all.contains(member) && self.voters(own.files).contains(sender);
-        (if listens { own.data.trust_after_seeing(senders.data.position()) } else { own.data.trust }, own.files)
+        let position = senders.data.position();
+        let shown = StateSummary { current: position.current.max(senders.data.damaged_through().epoch()), ..position };
+        (if listens { own.data.trust_after_seeing(shown) } else { own.data.trust }, own.files)
     }
 
     pub(super) fn hear(&self, state: &mut State, member: usize, sender: usize) {
