@@ -211,7 +211,7 @@ pub struct Ledger {
 type Verdict = Result<(), String>;
 
 impl Ledger {
-    /// A session that begins on a full disk gets its record with its first write.
+    /// A session that begins on a full disk gets its record once there is space.
     pub fn may_be_local(&self, session: SessionId) -> bool {
         self.may_refuse_writes && !self.model.has_been(session)
     }

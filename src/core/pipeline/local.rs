@@ -1,7 +1,7 @@
 //! Manages the sessions that exist only on this server, either permanently or until they are replicated:
 //! - local sessions and their upgrade (Apache's `UpgradeableSessionTracker`,
 //!   `QuorumZooKeeperServer.checkUpgradeSession`);
-//! - sessions that begin while the disk is full, and become global with their first write;
+//! - sessions that begin while the disk is full, and become global once there is space;
 //! - sessions that a learner has requested from the leader;
 //! - sessions of a read-only server (Apache's `ReadOnlyZooKeeperServer`).
 //!
@@ -115,6 +115,14 @@ impl Pipeline {
     /// Whether `session` is a local session of this server.
     pub fn is_local(&self, session: SessionId) -> bool {
         self.local.is_live(session)
+    }
+
+    /// The sessions that are local only because a disk was full when they began.
+    pub fn provisional_sessions(&self) -> Vec<SessionId> {
+        let mut all: Vec<_> =
+            self.local.iter().take_while(|_| !self.creates_local_sessions()).map(|(session, _)| session).collect();
+        all.sort_unstable();
+        all
     }
 
     /// The local sessions.
@@ -260,7 +268,10 @@ impl Pipeline {
 
     /// Starts to upgrade a local session to a global one: moves it to `awaited`, where it stays until its
     /// `createSession` transaction is applied. Returns the session's timeout and connection.
-    fn begin_upgrade(&mut self, session: SessionId) -> (i32, Owner) {
+    ///
+    /// # Panics
+    /// If `session` is not a local session.
+    pub fn begin_upgrade(&mut self, session: SessionId) -> (i32, Owner) {
         let timeout_ms = self.local.timeout_ms(session);
         let timeout_ms = timeout_ms.unwrap_or_else(|| panic!("cannot upgrade session {session}: not a local session"));
         let owner = self.local.owner(session).expect("a local session is created by a connection");

@@ -4,7 +4,7 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::FileExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use zoo_core::storage::disk::{BLOCK_LEN, Birth};
@@ -56,7 +56,14 @@ pub(super) fn read(layout: &Layout) -> Option<Witness> {
     let file = File::open(layout.snapshots.join(HAS_LOG)).ok().filter(|_| layout.is_split())?;
     let mut bytes = [0; BLOCK_LEN];
     file.read_exact_at(&mut bytes, 0).ok()?;
-    Witness::read(&bytes, file_stat(&file.metadata().ok()?).birth)
+    Witness::read(&bytes, birth_of(&file, &layout.snapshots).ok()?)
+}
+
+/// What tells the file from its copies. A hard link is the same file, but in another folder.
+fn birth_of(file: &File, folder: &Path) -> io::Result<Birth> {
+    let own = file_stat(&file.metadata()?).birth;
+    let place = file_stat(&fs::metadata(folder)?).birth;
+    Ok(Birth { inode: own.inode ^ place.inode.rotate_left(32), time: own.time.max(place.time) })
 }
 
 /// Makes the file say nothing about the end of the log. If that fails, the next start only asks the operator again.
@@ -111,8 +118,11 @@ impl HasLogFile {
             files::replace(&self.path, &[], 0o644, || Ok(()))?;
         }
         let file = OpenOptions::new().write(true).open(&self.path)?;
-        witness.0.birth =
-            if occasion == Occasion::Stop { Birth::default() } else { file_stat(&file.metadata()?).birth };
+        witness.0.birth = if occasion == Occasion::Stop {
+            Birth::default()
+        } else {
+            birth_of(&file, self.path.parent().expect("the file is in a folder"))?
+        };
         file.write_all_at(witness.encode().bytes(), 0)?;
         if occasion == Occasion::Tick { Ok(()) } else { file.sync_data() }
     }

@@ -8,7 +8,7 @@ use super::error::Error;
 use super::has_log_file;
 use super::lock::DataDir;
 use super::start::is_empty;
-use crate::os::fs::disk::FolderLock;
+use crate::os::fs::disk::{self, FolderLock};
 use crate::os::fs::read_only::ReadOnlyFolder;
 
 /// What a start would do, as far as that can be told in advance.
@@ -53,8 +53,11 @@ impl DataDir {
                     (Step::FindTrace, _) => survey.trace = Some(self.trace_at_once(&mut disk, &survey)),
                     (Step::KeepOwn | Step::EndIntent, _) => {}
                     (Step::NoteLostLog, _) => return Err(Refusal::LogLost.into()),
-                    // The process exits next, and freeing would take about as long as loading.
-                    (Step::Load(standing), _) => std::mem::forget(self.load(&mut disk, &mut survey, standing)?),
+                    (Step::Load(standing), _) => {
+                        self.check_places()?;
+                        // The process exits next, and freeing would take about as long as loading.
+                        std::mem::forget(self.load(&mut disk, &mut survey, standing)?);
+                    }
                     (Step::OutwaitPromises | Step::SetDamageAside | Step::NoteLoss(_), _) => {
                         return Err(survey.defect().expect("these steps follow a defect").into());
                     }
@@ -73,6 +76,13 @@ impl DataDir {
         // A truncation also ends the log earlier, and only loading can tell.
         let is_suspect = has_log_file::read(&self.layout).is_some_and(|witness| witness.0.through.zxid > end);
         if is_suspect { self.check_is_whole(&mut self.read_only()) } else { Ok(()) }
+    }
+
+    fn check_places(&self) -> Result<(), Error> {
+        if self.layout.is_split() {
+            disk::check_places(&self.layout.log, &self.layout.snapshots)?;
+        }
+        Ok(())
     }
 
     fn read_only(&self) -> ReadOnlyFolder {

@@ -46,8 +46,9 @@ const START_OR_RESTORE: &str = "If a voter with data is down, start it. If none 
     `initialize` in the dataDir of each member, and restart them.";
 
 const START_OR_RECOVER: &str = "Start the listed members that are down. If too few of the former voters are listed, put the \
-    old list back, and change it with `reconfig` or one voter at a time. If those voters are lost for good, see \
-    `zoo-server recover --help`, which can lose writes.";
+    old list back, and change it with `reconfig` or one voter at a time. If you know that these members have every write, \
+    create the file `initialize` in each dataDir, and restart them. If the others are lost for good, see `zoo-server recover \
+    --help`, which can lose writes.";
 
 const START_VOTERS: &str = "Start the voters that are down. If they run, ask them for their status, because their \
     votes may not count. Then check the network between the election and quorum ports, and compare the member lists. \

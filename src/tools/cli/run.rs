@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use zoo_core::memory_plan::MemoryPlan;
 use zoo_core::replica;
-use zoo_core::storage::archive::{self, ArchiveError};
+use zoo_core::storage::archive;
 use zoo_runtime::admin::health::{Health, State};
 use zoo_runtime::admin::version::VERSION;
 use zoo_runtime::datadir::{self, DataDir, Finished, Rehearsal, archived};
@@ -275,11 +275,8 @@ fn check_data(config: &Config) -> Result<&'static str, Failure> {
 /// Reads the store, and describes it. `--check` changes nothing, so it cannot tell whether writes would work.
 fn check_store(store: &Location, config: &Config) -> Result<String, Failure> {
     let objects = store.open();
-    let mark = archived::recall(&config::folder(&config.folders.data_dir), &store.to_string()).mark;
-    let exists = archive::exists(&*objects).and_then(|exists| match mark {
-        Some(mark) if archive::is_blank(&*objects)? => Err(ArchiveError::Absent(mark.number)),
-        _ => Ok(exists),
-    });
+    let memory = archived::recall(&config::folder(&config.folders.data_dir), &store.to_string());
+    let exists = memory.check(&*objects).and_then(|()| archive::exists(&*objects));
     let exists = exists.map_err(|error| {
         let advice = format!(
             "{}. Run this check with the server's user and variables, or leave the store out with -D zoo.backup.store=",

@@ -105,6 +105,27 @@ def test_a_mirror_gets_the_write_in_the_second_of_its_last_run(start_server, new
     check_copy(new_server, mirror, writer.acknowledged)
 
 
+@pytest.mark.copy_tools
+def test_links_to_two_folders_are_a_copy_of_a_running_server(start_server, new_server, temp_folder):
+    """The link to dataDir is made later, and so knows of writes that the link to the log lacks."""
+    log = Path(temp_folder, "log")
+    server, spare = start_server(SMALL | {"dataLogDir": log}), new_server(SMALL | {"dataLogDir": log.with_name("links")})
+    writer = Writer(server)
+    writer.write(3)
+    earlier = list(writer.acknowledged)
+    copy("links", log, log.with_name("links"))
+    wait_for("the server leaves the links", lambda: writer.write() or used_segments(log)[-1].stat().st_nlink == 1)
+    writer.write()
+    zxid = writer.client.last_zxid.to_bytes(8)
+    wait_for("dataDir knows the write", lambda: server.has_on_disk(zxid, "has-log"))
+    copy("links", server.data_folder, spare.data_folder)
+    spare.write_config()
+    assert "finds nothing wrong" in zoo_server("run", spare.config_file, "--check").stdout
+    spare.start()
+    writer.acknowledged = earlier
+    writer.check(spare)
+
+
 def test_a_program_that_puts_the_times_back_destroys_nothing(server):
     with Client(server) as client:
         assert client.create("/config").err == OK and client.delete("/config") == OK

@@ -162,8 +162,8 @@ def test_members_do_not_take_mixed_copies_for_damage(new_ensemble, temp_folder):
     writer.check(ensemble[1])
 
 
-@pytest.mark.parametrize("mistake", ["nested", "no log", "reset"])
-def test_the_check_finds_what_a_start_refuses(server, mistake):
+@pytest.mark.parametrize("mistake", ["nested", "no log", "reset", "misplaced"])
+def test_the_check_finds_what_a_start_refuses(server, temp_folder, mistake):
     Writer(server).write()
     assert "a server is running" in zoo_server("run", server.config_file, "--check").stdout
     server.stop()
@@ -176,6 +176,12 @@ def test_the_check_finds_what_a_start_refuses(server, mistake):
             for segment in own.glob("log.*"):
                 segment.unlink()
             check_refused(server, "the transaction log is missing")
+        case "misplaced":
+            server.keys["dataLogDir"] = temp_folder
+            Path(temp_folder, "zoo-1").mkdir()
+            for segment in own.glob("log.0*"):
+                shutil.move(segment, Path(temp_folder, "zoo-1"))
+            check_refused(server, "must be in")
         case "reset":
             shutil.rmtree(own.with_name("version-2"))
             check_refused(server, "version-2")

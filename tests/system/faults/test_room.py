@@ -224,9 +224,13 @@ def test_readers_connect_however_long_the_followers_are_full(new_ensemble, mount
         with Client(member) as new:
             assert all(reader.exists("/") for reader in [*readers, new])
     assert all(reader.ask(Op.SYNC, string("/")).err == OK for reader in readers)
+    idle = [Client(member) for member in ensemble.members.values()]
     for disk in disks.values():
         Path(disk, "ballast").unlink()
     wait_for("a write", lambda: readers[0].set("/", b"").err == OK)
+    for client in idle:
+        wait_for("the leader knows the session", lambda client=client: f"{client.session:#x}" in leader.ask("dump").partition("Connections")[0])
+    assert all(Client(ensemble[2], **client.ticket()).exists("/") for client in idle)
     assert Client(leader).exists("/") and ensemble.term() == term
 
 

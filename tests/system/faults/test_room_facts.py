@@ -112,12 +112,14 @@ def test_readers_connect_however_long_the_disk_is_full(start_server, mount):
     for _ in range(1500):
         with Client(server) as reader:
             assert reader.exists("/n1")
-    late = Client(server)
+    late, idle = Client(server), Client(server)
     assert late.create("/lock", flags=1).err == SYSTEM_ERROR
     give_room(disk)
     wait_for("the late session writes", lambda: late.create("/lock", flags=1).err == OK)
+    wait_for("the idle session is logged", lambda: server.has_on_disk(idle.session.to_bytes(8, signed=True)) and promises.write(writer) == OK)
     server.kill()
     server.start()
+    assert Client(server, **idle.ticket()).exists("/n1")
     with Client(server, **late.ticket()) as again:
         assert again.exists("/lock")["ephemeralOwner"] == late.session
     promises.check(server)

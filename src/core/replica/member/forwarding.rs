@@ -49,6 +49,17 @@ struct ResumingClient {
     is_checked: bool,
 }
 
+/// Lets the leader log the sessions that have begun while no quorum had disk space, once one has.
+pub(super) fn upgrade_sessions(common: &mut Common, zab: &mut Learner) {
+    if zab.is_quorum_full() {
+        return;
+    }
+    for session in common.pipeline().provisional_sessions() {
+        let (timeout_ms, _) = common.pipeline_mut().begin_upgrade(session);
+        request_session(zab, session, timeout_ms);
+    }
+}
+
 /// Asks the leader to create a global session, that is, one that all members know.
 fn request_session(zab: &mut Learner, session: SessionId, timeout_ms: i32) {
     zab.request(session, 0, OpCode::CREATE_SESSION, &timeout_ms.to_be_bytes(), [].into());

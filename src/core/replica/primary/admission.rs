@@ -69,7 +69,7 @@ pub(crate) fn is_refused(common: &Common, request: &Request<'_>) -> bool {
 }
 
 /// Whether no more space is coming.
-const fn is_short(common: &Common) -> bool {
+pub(super) const fn is_short(common: &Common) -> bool {
     common.space().is_disk_full() || common.space().is_quorum_full()
 }
 

@@ -1,5 +1,6 @@
 //! Transactions that the primary creates on its own, without a client request.
 
+use super::admission::{Admission, Arrival, admit, is_short};
 use super::session_close::expire_sessions;
 use super::{Primary, has_space_for_session, transact_unanswered};
 use crate::ids::Zxid;
@@ -11,14 +12,30 @@ use crate::zab::KeyPlan;
 const SEARCHED_PER_SLICE: usize = 500;
 const REMOVED_PER_SLICE: usize = 100;
 
-/// The work of one tick: expires sessions, updates the session key and removes containers.
+/// The work of one tick: expires and upgrades sessions, updates the session key and removes containers.
 pub(crate) fn maintain<P: Primary>(primary: &mut P, common: &mut Common) -> Result<(), P::Stop> {
     if !primary.prepare_to_append(common)? {
         return Ok(());
     }
     expire_sessions(primary, common)?;
+    upgrade_sessions(primary, common)?;
     primary.update_key(common)?;
     remove_containers(primary, common)
+}
+
+/// Logs the sessions that have begun on a full disk, so that they outlast this server.
+fn upgrade_sessions<P: Primary>(primary: &mut P, common: &mut Common) -> Result<(), P::Stop> {
+    if is_short(common) {
+        return Ok(());
+    }
+    let now = common.now();
+    for session in common.pipeline().provisional_sessions() {
+        if !primary.prepare_to_append(common)? || admit(common, Arrival::Open) != Admission::Go {
+            break;
+        }
+        transact_unanswered(primary, common, |pipeline, sink| pipeline.upgrade(now.wall, now.instant, session, sink));
+    }
+    Ok(())
 }
 
 /// Runs one slice of the check that removes empty containers and expired TTL znodes (Apache's `ContainerManager`).

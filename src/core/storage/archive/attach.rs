@@ -61,6 +61,28 @@ pub struct Memory {
     pub mark: Option<Mark>,
 }
 
+impl Memory {
+    /// Checks that the store is the one in which the server has left its mark.
+    ///
+    /// # Errors
+    /// If it is not, or cannot be read.
+    pub fn check(&self, store: &dyn Store) -> Result<(), ArchiveError> {
+        self.check_against(store, &Root::read(store)?)
+    }
+
+    /// A bare mount point is empty, or has the first timeline of a member that has lost its memory.
+    pub(super) fn check_against(&self, store: &dyn Store, root: &Root) -> Result<(), ArchiveError> {
+        let Some(mark) = self.mark else { return Ok(()) };
+        let is_bare = match root.timelines[..] {
+            [] => true,
+            [1] => Timeline::read_start(store, 1)
+                .is_ok_and(|start| start.timeline != mark.timeline && !self.timelines.contains(&start.timeline)),
+            _ => false,
+        };
+        if is_bare { Err(ArchiveError::Absent(mark.number)) } else { Ok(()) }
+    }
+}
+
 pub(super) fn compare(
     store: &dyn Store,
     timeline: &Timeline,

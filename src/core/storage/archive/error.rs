@@ -67,8 +67,8 @@ pub enum ArchiveError {
     /// The timeline with this number is gone, although the server was writing it.
     #[error("this server's archive is gone: timeline {0} has vanished from the store, and with it all earlier states")]
     Vanished(u32),
-    /// The store has no timeline at all, although the server has written the one with this number there.
-    #[error("this server's archive is gone: it has written timeline {0} to this store, which is now empty")]
+    /// The store is empty or has begun anew, although the server has written the timeline with this number there.
+    #[error("this server's archive is gone: it has written timeline {0} to this store, which no longer has it")]
     Absent(u32),
     /// A running server has found writes in the archive that are not its own.
     #[error("two servers with different data have used this archive: {0}")]

@@ -46,6 +46,6 @@ pub use load::{Loaded, Target, load};
 pub use retention::{Keep, Retention};
 pub use source::{Committed, Source, check_log, end_of_files};
 pub use store::{Cause, Created, Entry, MemoryStore, ObjectStart, Store, StoreError};
-pub use timeline::{Span, Timeline, exists, is_blank, timelines};
+pub use timeline::{Span, Timeline, exists, timelines};
 pub use times::CLOCK_SKEW_MAX;
 pub use verify::{Verified, read_back, verify};

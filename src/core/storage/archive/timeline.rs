@@ -79,14 +79,6 @@ pub fn exists(store: &dyn Store) -> Result<bool, ArchiveError> {
     Root::read(store).map(|root| root.is_archive())
 }
 
-/// Whether the store has no timeline.
-///
-/// # Errors
-/// Like [`exists`].
-pub fn is_blank(store: &dyn Store) -> Result<bool, ArchiveError> {
-    Root::read(store).map(|root| root.timelines.is_empty())
-}
-
 /// The numbers of an archive's timelines, oldest first. They include a timeline that has lost its first link.
 ///
 /// # Errors

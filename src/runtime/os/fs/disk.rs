@@ -74,6 +74,7 @@ mod call;
 mod error;
 mod folder;
 mod lock;
+mod places;
 mod queue;
 
 use std::collections::BTreeMap;
@@ -91,13 +92,12 @@ use self::call::Call;
 pub use self::error::OpenError;
 pub use self::folder::{Durability, Options};
 pub use self::lock::{FolderLock, LOCK_FILE};
+pub(crate) use self::places::check_places;
 use zoo_core::storage::disk::{
     BLOCK_LEN, BlockBuf, Completion, Dating, Disk, DiskError, FileEntry, FileId, FileStat, NameOperation, Operation,
     Took, UNDER_WAY_MAX,
 };
 use zoo_core::storage::is_beside_snapshots;
-use zoo_core::storage::log::marker::MARKER_NAME;
-use zoo_core::storage::log::segment_sequence;
 
 use self::folder::{LockedFolder, drop_cache, file_len, free_bytes, reserve, write_in_place};
 pub(crate) use self::folder::{file_stat, is_same};
@@ -200,8 +200,10 @@ impl DataDisk {
             bell,
             scratch: BlockBuf::zeroed(0),
         };
+        if let [log, snapshots] = &this.folders[..] {
+            check_places(&log.path, &snapshots.path)?;
+        }
         for folder in 0..this.folders.len() {
-            this.check_names(folder)?;
             this.probe(folder)?;
             let folder = &mut this.folders[folder];
             if !folder.direct && options.durability.is_none() {
@@ -211,31 +213,6 @@ impl DataDisk {
             }
         }
         Ok(this)
-    }
-
-    /// Fails if a file that belongs in the log folder is in the snapshot folder, or the reverse. Recovery would not
-    /// find such a file. With a misplaced epoch file, the server would forget its accepted epoch and could accept a
-    /// second leader for that epoch. The check is skipped if the log and the snapshots share one folder.
-    fn check_names(&self, folder: usize) -> Result<(), OpenError> {
-        let [log, snapshots] = &self.folders[..] else { return Ok(()) };
-        let (here, there) = if folder == 0 { (log, snapshots) } else { (snapshots, log) };
-        let failed = |source| OpenError::Folder { folder: here.path.clone(), action: "listing it", source };
-        let mut files = Vec::new();
-        for entry in fs::read_dir(&here.path).map_err(failed)? {
-            let Ok(file) = entry.map_err(failed)?.file_name().into_string() else { continue };
-            // A file counts as misplaced only if it has a name that the server itself uses. Other files are ignored,
-            // because the operator may keep unrelated files in the snapshot folder.
-            let is_misplaced = match folder {
-                0 => is_beside_snapshots(&file),
-                _ => segment_sequence(&file).is_some() || file == MARKER_NAME,
-            };
-            files.extend(is_misplaced.then_some(file));
-        }
-        if files.is_empty() {
-            return Ok(());
-        }
-        files.sort_unstable();
-        Err(OpenError::Misplaced { files, folder: here.path.clone(), target: there.path.clone() })
     }
 
     /// Whether files bypass the page cache. If not, writes are equally durable but slower, and their data also takes

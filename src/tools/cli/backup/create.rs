@@ -86,7 +86,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
     }
     hold()?;
     let mode = if args.new_timeline { Mode::NewTimeline } else { Mode::Once };
-    let memory = recall(&store, config.archive.as_ref(), &options).map_err(|error| failure(&store, &error))?;
+    let memory = recall(&store, config.archive.as_ref(), &options);
     let status =
         write(&store, mode, memory, &options, &mut folders, &committed).map_err(|error| failure(&store, &error))?;
     let (timeline, last) = status.timeline.zip(status.archived).expect("a complete backup has a timeline");
@@ -195,14 +195,14 @@ fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Fail
 }
 
 /// The servers' own store must keep its archive. Another one may be emptied before each run.
-fn recall(store: &Location, own: Option<&Location>, options: &Options) -> Result<Memory, ArchiveError> {
+fn recall(store: &Location, own: Option<&Location>, options: &Options) -> Memory {
     let address = store.to_string();
     let mut memory = archived::recall(&options.snapshot_folder, &address);
     let is_own = own.is_some_and(|own| Path::new(&own.to_string()) == Path::new(&address));
-    if memory.mark.is_some() && !is_own && archive::is_blank(&*store.open())? {
+    if !is_own && matches!(memory.check(&*store.open()), Err(ArchiveError::Absent(_))) {
         memory.mark = None;
     }
-    Ok(memory)
+    memory
 }
 
 fn write(

@@ -26,7 +26,7 @@ use crate::replica::event::{Event, Reloaded};
 use crate::replica::member::configurations::ConfigurationStore;
 use crate::replica::member::context::{Context, Step, StepDown};
 use crate::replica::member::disk::TreeState;
-use crate::replica::member::forwarding::Forwarding;
+use crate::replica::member::forwarding::{self, Forwarding};
 use crate::replica::member::kept::Kept;
 use crate::replica::member::{advice, rebuild, reconfig_common, trust};
 use crate::replica::message::{CloseReason, ServingState};
@@ -374,6 +374,9 @@ impl Following {
     pub(crate) fn tick(&mut self, common: &mut Common) {
         self.uplink.tick(common, self.zab.leader());
         self.zab.tick(common.now().instant);
+        if self.is_serving() {
+            forwarding::upgrade_sessions(common, &mut self.zab);
+        }
     }
 
     /// Handles an event of the current connection to the leader. Ignores other events, such as late ones from earlier

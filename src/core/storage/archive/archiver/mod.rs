@@ -365,8 +365,9 @@ impl Archiver {
 
     /// There is nothing to archive yet, but the operator should learn of a wrong address or of lost data now.
     fn check_without_data(&mut self, store: &dyn Store, has_served: bool) -> Result<(), ArchiveError> {
-        if self.read_root(store)?.timelines.is_empty() {
-            self.check_may_begin()?;
+        let root = self.read_root(store)?;
+        if root.timelines.is_empty() {
+            self.check_is_present(store, &root)?;
             self.prepare_to_write(store)?;
         } else if self.options.is_alone && has_served {
             // A member may just have missed the first write.

@@ -255,10 +255,9 @@ impl Archiver {
         Root::read(store).inspect(|root| self.has_marker = root.has_marker)
     }
 
-    /// Call this if the store has no timeline. It may be a bare mount point, where a new archive would pass for the real one.
-    pub(super) fn check_may_begin(&self) -> Result<(), ArchiveError> {
-        let missed = self.memory.mark.filter(|_| self.options.mode != Mode::NewTimeline);
-        missed.map_or(Ok(()), |mark| Err(ArchiveError::Absent(mark.number)))
+    /// Only the operator begins another archive where this server has left one.
+    pub(super) fn check_is_present(&self, store: &dyn Store, root: &Root) -> Result<(), ArchiveError> {
+        if self.options.mode == Mode::NewTimeline { Ok(()) } else { self.memory.check_against(store, root) }
     }
 
     /// Reports the loss of the timeline that this server has left in this store, if any.
@@ -303,7 +302,7 @@ impl Archiver {
                     // The store is mounted again.
                     self.vanished = None;
                 } else if chosen.number == mark.number || root.timelines.last() < Some(&mark.number) {
-                    // The operator, or a member that never used the store, has begun again.
+                    // The store has lost its last timelines.
                     self.report_vanished(now);
                 }
             }
@@ -320,11 +319,13 @@ impl Archiver {
 
     fn attach(&mut self, store: &dyn Store, local: &mut Local<'_>, now: Now) -> Result<Attachment, ArchiveError> {
         let root = self.read_root(store)?;
-        if root.timelines.is_empty() {
-            self.check_may_begin()?;
-        }
+        self.check_is_present(store, &root)?;
         // A folder without its first link keeps its number, because its objects would be in the way.
         let mut next_number = root.timelines.iter().chain(&root.folders).max().map_or(1, |last| last + 1);
+        if self.options.mode == Mode::NewTimeline {
+            // The number shows the other members that the operator has begun it.
+            next_number = next_number.max(self.memory.mark.map_or(0, |mark| mark.number + 1));
+        }
         let chosen = self.choose(store, &root, local, now)?;
         if self.options.mode != Mode::NewTimeline {
             self.check_for_loss(&root, chosen.as_ref(), now);

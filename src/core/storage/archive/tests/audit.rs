@@ -90,10 +90,22 @@ fn only_the_operator_replaces_a_vanished_archive() {
     server.archiver = running;
     server.write(1);
     server.round(&store);
-    assert_eq!(server.archiver.status().error, Some(ArchiveError::Vanished(1)));
+    assert_eq!((server.archiver.status().timeline, &server.archiver.status().error), (Some(2), &None));
     server.assert_restores_newest(&store);
-    (0..30).for_each(|_| server.round(&store));
-    assert_eq!(server.archiver.status().failing_since, None);
+}
+
+#[test]
+fn an_archive_that_a_new_member_begins_on_a_bare_mount_point_is_not_taken_for_the_real_one() {
+    let (store, unmounted, [mut old, mut new]) =
+        (MemoryStore::default(), MemoryStore::default(), [1, 2].map(Server::member));
+    old.write(3);
+    old.round(&store);
+    new.write(3);
+    new.round(&unmounted);
+    assert_eq!(old.try_round(&unmounted), Err(ArchiveError::Absent(1)));
+    old.round(&store);
+    assert_eq!(old.archiver.status().error, None);
+    assert_eq!(new.try_round(&store), Err(ArchiveError::Absent(1)), "it cannot tell which archive is the real one");
 }
 
 #[test]

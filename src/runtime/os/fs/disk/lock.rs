@@ -130,8 +130,11 @@ impl FolderLock {
 
     /// Whether a running process has locked `folder`. Changes nothing.
     pub fn is_held(folder: &Path) -> bool {
-        let file = File::open(folder.join(LOCK_FILE));
-        file.is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+        let is_locked = |file: &File| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        let Ok(file) = File::open(folder.join(LOCK_FILE)) else { return false };
+        // The owner of a file with hard links may run in another folder.
+        let is_shared = || file.metadata().is_ok_and(|file| file.nlink() > 1);
+        is_locked(&file) && (!is_shared() || File::open(folder).is_ok_and(|directory| is_locked(&directory)))
     }
 
     pub(super) fn folder(&self) -> &Path {
