@@ -1,11 +1,13 @@
 """A server never serves less than it can know was acknowledged, until the operator accepts that. The checks agree with it."""
 
 import shutil
+import subprocess
 from pathlib import Path
 
 import pytest
 
-from tests.system.ensemble.writes import QUICK, check_serve, check_wait, start_in_turn, write
+from tests.system import ROOT
+from tests.system.ensemble.writes import QUICK, check_serve, check_wait, read_names, start_in_turn, write
 from tests.system.faults.test_lost_files import SMALL, Writer
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
@@ -217,4 +219,24 @@ def test_members_that_get_copies_of_different_times(new_ensemble):
         ensemble.restore(identity, copy)
     ensemble.start([3, 2])
     ensemble.start([1])
+    check_serve(ensemble, ensemble.ids, names)
+
+
+@pytest.mark.parametrize("sample", ["folders-8ae5066e", "folders-with-voters"])
+def test_stored_folders_load_whole(new_server, new_ensemble, temp_folder, sample):
+    """Each sample has a member of three, and a standalone server with two folders. In the second, they know more of themselves."""
+    subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, f"tests/data/{sample}.tar.gz")], cwd=temp_folder, check=True)
+    names = {f"item-{number}" for number in range(30)}
+    server = new_server({"dataDir": Path(temp_folder, "data"), "dataLogDir": Path(temp_folder, "log")})
+    server.write_config()
+    check_accepted(server)
+    assert read_names(Client(server)) == names
+    ensemble = new_ensemble(config=QUICK | {"standaloneEnabled": "false"})
+    for identity in ensemble.ids:
+        ensemble.restore(identity, Path(temp_folder, "member"))
+    if sample == "folders-with-voters":
+        ensemble.edit([1], [1])
+        assert "voters 1, 2, 3" in ensemble[1].fails_to_start()[1]
+        ensemble.edit([1], ensemble.ids)
+    ensemble.start()
     check_serve(ensemble, ensemble.ids, names)

@@ -229,7 +229,9 @@ def test_readers_connect_however_long_the_followers_are_full(new_ensemble, mount
         Path(disk, "ballast").unlink()
     wait_for("a write", lambda: readers[0].set("/", b"").err == OK)
     for client in idle:
-        wait_for("the leader knows the session", lambda client=client: f"{client.session:#x}" in leader.ask("dump").partition("Connections")[0])
+        wait_for(
+            "the leader knows the session", lambda client=client: f"{client.session:#x}" in leader.ask("dump").partition("Connections")[0]
+        )
     assert all(Client(ensemble[2], **client.ticket()).exists("/") for client in idle)
     assert Client(leader).exists("/") and ensemble.term() == term
 

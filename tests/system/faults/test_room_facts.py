@@ -105,6 +105,7 @@ def test_a_tree_of_acls_has_room_for_its_snapshots(start_server, mount):
 def test_readers_connect_however_long_the_disk_is_full(start_server, mount):
     disk = mount("tmpfs", 64)
     server = start_server(SMALL_SEGMENTS | {"dataDir": disk})
+    server.data_folder = disk
     promises, writer = Promises(), Client(server)
     assert promises.write(writer) == OK
     fill(disk)
@@ -116,7 +117,9 @@ def test_readers_connect_however_long_the_disk_is_full(start_server, mount):
     assert late.create("/lock", flags=1).err == SYSTEM_ERROR
     give_room(disk)
     wait_for("the late session writes", lambda: late.create("/lock", flags=1).err == OK)
-    wait_for("the idle session is logged", lambda: server.has_on_disk(idle.session.to_bytes(8, signed=True)) and promises.write(writer) == OK)
+    wait_for(
+        "the idle session is logged", lambda: server.has_on_disk(idle.session.to_bytes(8, signed=True)) and promises.write(writer) == OK
+    )
     server.kill()
     server.start()
     assert Client(server, **idle.ticket()).exists("/n1")

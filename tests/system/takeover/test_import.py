@@ -93,6 +93,14 @@ def log_on_another_file_system(folder):
         yield
 
 
+@contextmanager
+def accepted_loss(folder):
+    """Our server refuses the folder, until the operator accepts the loss."""
+    assert isinstance(outcome("zoo", folder), Refusal)
+    open(os.path.join(folder, "data", "initialize"), "w").close()
+    yield
+
+
 class Takeover:
     """One of Apache's folders, and the comparison of the two servers that start on it."""
 
@@ -328,7 +336,7 @@ def test_snapshot_without_logs(takeover):
         zxids = [stat[name] for _, stat in apache.tree.values() for name in ("czxid", "mzxid", "pzxid")]
         return max(*zxids, trailer_zxid(newest, takeover.release)) > apache.zxid
 
-    takeover.check(may_refuse=True, is_backup=is_later_than_its_name)
+    takeover.check(may_refuse=True, is_backup=is_later_than_its_name, ours_with=accepted_loss)
 
 
 @pytest.mark.full
@@ -363,7 +371,8 @@ def test_missing_log(takeover):
     # a create. Our server applies its ACL, as later releases do (ZOOKEEPER-4846).
     # The gap may also hold an ACL that the snapshot refers to. We then deny all access. Apache takes the next new ACL.
     denied = struct.pack(">iii5si6s", 1, 0, 5, b"world", 6, b"anyone")
-    takeover.check(ignored=": its ACL is " if version_of(takeover.release) <= (3, 9, 3) else f" and {denied!r}")
+    ignored = ": its ACL is " if version_of(takeover.release) <= (3, 9, 3) else f" and {denied!r}"
+    takeover.check(ignored=ignored, ours_with=accepted_loss)
 
 
 @pytest.mark.full
