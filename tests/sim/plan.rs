@@ -667,7 +667,7 @@ impl Plan {
 
     fn choose_volume(&mut self) {
         let mut random = Random::new(self.seed ^ 0x701e);
-        self.volume = random.one_in(2).then(|| VolumePlan::choose(&mut random, self.install_time == 0));
+        self.volume = random.one_in(2).then(|| VolumePlan::choose(&mut random));
         if self.volume.is_some() && self.wipes.is_empty() && !random.one_in(3) {
             // As with a server's defaults, only the volume calls for snapshots, and one segment could fill it.
             (self.snapshot_txns_max, self.segment_len) = (100_000, 1 << 20);

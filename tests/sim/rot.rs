@@ -59,9 +59,11 @@ fn count_damaged(device: &SimDisk) -> usize {
 /// Undoes the flips that still exist, in the files whose names have got this suffix.
 fn undo(device: &SimDisk, flips: &[Flip], suffix: &str) {
     for Flip { name, offset, mask, sector } in flips.iter().rev() {
-        let name = format!("{name}{suffix}");
-        if device.files().get(&name).and_then(|bytes| sector_at(bytes, *offset)) == Some(sector) {
-            device.rot(&name, *offset, *mask);
+        // A snapshot may have been installed since.
+        for name in [name.as_str(), name.trim_end_matches(".install")].map(|name| format!("{name}{suffix}")) {
+            if device.files().get(&name).and_then(|bytes| sector_at(bytes, *offset)) == Some(sector) {
+                device.rot(&name, *offset, *mask);
+            }
         }
     }
 }
@@ -170,6 +172,20 @@ impl World {
     pub fn needs_repair(&self, server: usize) -> bool {
         let saved = salvage::saved_epochs(&mut self.servers[server].device.clone());
         saved.ok().flatten().is_some_and(|saved| saved.has_damaged_files() && saved.current == Epoch(0))
+    }
+
+    /// A member that has lost its log, and knows of records that no running voter has. It counts for no candidate.
+    pub fn awaiting_lost_log(&self) -> Option<usize> {
+        let running = || (0..self.servers.len()).filter(|server| self.servers[*server].process.is_some());
+        let end = |server: usize| {
+            Zxid::new(self.servers[server].current_epoch, 0).max(self.ledger.disk_states[server].last())
+        };
+        let reached = running().filter(|server| self.is_voter(*server)).map(end).max()?;
+        running().find(|server| {
+            let device = &self.servers[*server].device;
+            let saved = salvage::saved_epochs(&mut device.clone()).ok().flatten();
+            count_damaged(device) == 0 && saved.is_some_and(|saved| saved.damaged_through > reached)
+        })
     }
 
     /// The operator stops a member that still waits, and runs `zoo-server repair`.

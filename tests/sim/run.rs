@@ -258,8 +258,18 @@ pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl F
     let goals: Vec<u64> = world.clients.iter().map(goal).collect();
     world.clients.iter_mut().for_each(|client| client.is_steady = true);
     let within = if writes == PROGRESS_WRITES_FULL { PROGRESS_WITHIN_FULL } else { PROGRESS_WITHIN };
-    let is_done = world
-        .run_until(within, |world| world.clients.iter().zip(&goals).all(|(client, goal)| client.writes_done >= *goal));
+    let is_reached = |world: &World| world.clients.iter().zip(&goals).all(|(client, goal)| client.writes_done >= *goal);
+    let mut is_done = world.run_until(within, is_reached);
+    // The operator follows the remedy of such a member: first the other voters, and then the file `initialize`.
+    if !is_done && world.awaiting_lost_log().is_some() {
+        world.heal(&(0..world.servers.len()).collect::<Vec<_>>());
+        is_done = world.run_until(within, is_reached);
+    }
+    while !is_done && let Some(server) = world.awaiting_lost_log().filter(|_| world.violation.is_none()) {
+        world.servers[server].markers.has_initialize = true;
+        world.crash(server, Crash::Kill);
+        is_done = world.run_until(within, is_reached);
+    }
     if !is_done && is_owed(world) {
         let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();
         let done: Vec<u64> =
@@ -294,7 +304,15 @@ fn must_join(world: &mut World) {
     }
     // Late packets exceed the failover limit, and each election ends the installation.
     let usual = std::mem::take(&mut world.plan.slow_per_mille);
-    let have_joined = run_with_fast_links(world, |world| world.servers.iter().all(Server::is_serving));
+    let are_serving = |world: &World| world.servers.iter().all(Server::is_serving);
+    let unread = world.stats.logs_unread;
+    let mut have_joined = run_with_fast_links(world, are_serving);
+    // The leader's volume cannot keep what is written during an installation. The operator enlarges it (seed 2608).
+    if !have_joined && world.stats.logs_unread > unread && world.plan.volume.is_some() {
+        world.snapshot_len *= 8;
+        (0..world.servers.len()).for_each(|server| world.fit_volume(server));
+        have_joined = run_with_fast_links(world, are_serving);
+    }
     world.plan.slow_per_mille = usual;
     if !have_joined {
         let serving_states: Vec<_> = world.servers.iter().map(Server::serving_state).collect();

@@ -51,7 +51,7 @@ impl VolumePlan {
         ends_full: false,
     };
 
-    pub fn choose(random: &mut Random, allows_acls: bool) -> Self {
+    pub fn choose(random: &mut Random) -> Self {
         let plan = Self {
             snapshots: random.between(3, 12),
             is_apart: random.one_in(4),
@@ -61,7 +61,7 @@ impl VolumePlan {
             values: [Values::Short, Values::LongSets, Values::Long][random.index(3)],
             ends_full: random.one_in(3),
         };
-        if allows_acls && plan.values == Values::LongSets && plan.snapshots.is_multiple_of(2) {
+        if plan.values == Values::LongSets && plan.snapshots.is_multiple_of(2) {
             return Self { values: Values::LongAcls, ..plan };
         }
         plan

@@ -156,12 +156,12 @@ def test_a_listing_without_its_rest_is_an_error(new_proxy, s3_store, server, new
 def test_a_throttle_of_seconds_ends_no_command(new_proxy, s3_store, server):
     proxy = new_proxy()
     write(server)
-    for status, command in (503, ("create", server.config_file, "--to")), (429, ("verify",)):
+    for code, command in (503, ("create", server.config_file, "--to")), (429, ("verify",)):
         times = []
 
-        def throttle(_, times=times, status=status):
+        def throttle(_, times=times, code=code):
             times.append(time.monotonic())
-            return len(times) > 3 and times[-1] < times[3] + 4 and (status, "SlowDown")
+            return len(times) > 3 and times[-1] < times[3] + 4 and (code, "SlowDown")
 
         proxy.refusal = throttle
         backup(*command, s3_store, environment=proxy.environment)

@@ -24,7 +24,7 @@ STAYS_FULL = "(stays full|has filled|no progress|do not come to one state)"
 BUGS = {
     "a member votes although its start has found a loss": (
         "seeds",
-        "(committed|vote|trust)",
+        "which was committed",
         [("storage/startup/loaded.rs", "vec![Step::NoteLoss(*loss), Step::Serve(standing)]", "vec![Step::Serve(Standing::Vouched)]")],
     ),
     "a response overtakes the events of a burst": (

@@ -166,7 +166,10 @@ impl LogCore {
         let state = match plan.without_segment {
             _ if !self.space.is_full => RoomState::Ok,
             // Only an allocation ends that state.
-            _ if self.space.reported.state == RoomState::Full || self.frames.is_refused() => RoomState::Full,
+            _ if self.space.reported.state == RoomState::Full => RoomState::Full,
+            // A refused frame can be the first sign of a hidden limit. Writes wait while files make room for it.
+            RoomState::Ok if self.frames.is_refused() && self.is_making_room() => RoomState::Ok,
+            _ if self.frames.is_refused() => RoomState::Full,
             RoomState::Ok if !(is_allocating || self.is_making_room()) => RoomState::Full,
             state => state,
         };
