@@ -265,7 +265,8 @@ pub fn must_progress(world: &mut World, what: &str, writes: u64, is_owed: impl F
         world.heal(&(0..world.servers.len()).collect::<Vec<_>>());
         is_done = world.run_until(within, is_reached);
     }
-    while !is_done && let Some(server) = world.awaiting_lost_log().filter(|_| world.violation.is_none()) {
+    for _ in 0..world.servers.len() {
+        let Some(server) = (!is_done).then(|| world.awaiting_lost_log()).flatten() else { break };
         world.servers[server].markers.has_initialize = true;
         world.crash(server, Crash::Kill);
         is_done = world.run_until(within, is_reached);

@@ -195,7 +195,7 @@ impl LogCore {
             panic!("a frame completed that was not in flight")
         };
         match (result, block) {
-            (Ok(()), _) => {}
+            (Ok(()), _) => self.space.record_write(),
             (Err(DiskError::Full { .. }), Some(block)) => return self.defer_append(append, block),
             (Err(error), _) => return self.fail(error),
         }

@@ -16,6 +16,8 @@ pub(super) struct LogSpace {
     /// Whether allocating a segment is worth trying. A failed allocation clears this flag, and a tick or a purge step
     /// sets it again.
     may_retry: bool,
+    /// Whether a refused frame has taken that chance. If the frame fits, a segment may fit too.
+    is_retry_lent: bool,
     /// Whether a write to preallocated blocks has failed for lack of space. Such a failure shows that the file system
     /// copies on write, so preallocation does not guarantee space.
     copies_on_write: bool,
@@ -37,6 +39,7 @@ impl LogSpace {
             consumed: 0,
             is_full: false,
             may_retry: true,
+            is_retry_lent: false,
             copies_on_write: false,
             reported: Room::UNLIMITED,
             is_report_due: true,
@@ -77,6 +80,16 @@ impl LogSpace {
         mem::take(&mut self.may_retry)
     }
 
+    /// Like [`Self::take_retry`], for a refused frame.
+    pub(super) fn lend_retry(&mut self) -> bool {
+        self.is_retry_lent = self.take_retry();
+        self.is_retry_lent
+    }
+
+    pub(super) fn record_write(&mut self) {
+        self.may_retry |= mem::take(&mut self.is_retry_lent);
+    }
+
     /// Holds the reports back until an allocation has succeeded or failed.
     pub(super) fn await_allocation(&mut self) {
         self.awaits_allocation = true;
@@ -100,6 +113,7 @@ impl LogSpace {
     /// shows that the file system copies on write.
     pub(super) fn record_failed_write(&mut self) {
         self.copies_on_write = true;
+        self.is_retry_lent = false;
         self.record_failed_allocation();
     }
 
@@ -162,7 +176,7 @@ impl LogCore {
             (None, None) => 0,
         };
         let plan = &self.gauge.plan;
-        let is_allocating = self.space.may_retry || self.segments.has_next();
+        let is_allocating = self.space.may_retry || self.space.is_retry_lent || self.segments.has_next();
         let state = match plan.without_segment {
             _ if !self.space.is_full => RoomState::Ok,
             // Only an allocation ends that state.

@@ -41,7 +41,7 @@ impl LogCore {
     /// Retries the frame whose write failed for lack of space, if space may now be available. Returns whether the frame
     /// was submitted.
     pub(super) fn retry_append(&mut self, disk: &mut dyn Disk) -> Result<bool, DiskError> {
-        if !self.release_next_segment(disk)? && !self.space.take_retry() {
+        if !self.release_next_segment(disk)? && !self.space.lend_retry() {
             return Ok(false);
         }
         let FrameWrite::Refused(append, block) = mem::take(&mut self.frames.write) else {
