@@ -33,9 +33,13 @@ def copy(tool, source, target):
 
 
 def check_copy(new_server, folder, paths):
-    """Starts a server on the copy as it is, and writes to it. Links to the original must not carry that back."""
+    """Starts a server on a copy of the copy, and writes to it. Links to the original stay links, and must not carry that back."""
+
+    def copy_file(source, target):
+        (os.link if os.stat(source).st_nlink > 1 else shutil.copy2)(source, target)
+
     spare = new_server(SMALL)
-    shutil.copytree(folder, spare.data_folder, copy_function=os.link)
+    shutil.copytree(folder, spare.data_folder, copy_function=copy_file)
     spare.start()
     with Client(spare) as client:
         assert not {path[1:] for path in paths} - set(client.children("/"))
@@ -60,9 +64,9 @@ def test_every_copy_has_the_earlier_writes(start_server, new_server, temp_folder
     target = Path(temp_folder, "copy")
     for megabytes in (0, 25, 0):
         # The guide asks for a pause between two runs of a mirror.
-        ended = int(time.time())
+        ended = time.time()
         writer.fill(megabytes)
-        wait_for("the next second", lambda ended=ended: time.time() > ended + 1.1)
+        wait_for("the pause", lambda ended=ended: time.time() > ended + 2)
         with writer.writing():
             earlier = list(writer.acknowledged)
             copy(tool, server.data_folder, target)
