@@ -36,6 +36,8 @@ from tests.system.takeover.folders import records, zxid_of
 COMMIT_LOG = 2000  # of Apache's leader; more than the load writes while one server starts
 SHORT_MS, LONG_MS = 500, 3_600_000
 INCOMPLETE = "data in version-2 may be incomplete"
+# What a member says after such an import.
+AWAITS_WRITES = "helps to elect only a leader that has those writes"
 # Log patterns of Apache's learner, Apache's leader and our learner. Apache's leader does not log a TRUNC.
 MODES = {
     "Getting a diff from the leader": "DIFF",
@@ -429,6 +431,11 @@ def justified_alarms(member):
     return [INCOMPLETE] if has_gap else ["the end of that epoch may be missing"]
 
 
+def check_only_justified(member, alarms):
+    # Apache's servers know no transfer of the leadership. Ours does not use snapshotSizeFactor.
+    check_no_alarm([member], *ELECTION, "snapshotSizeFactor", *alarms, losses=[AWAITS_WRITES] if alarms else [])
+
+
 def replacement(ensemble, load, kinds, keeps_data=False):
     justified = {}
     for kind in kinds:
@@ -443,8 +450,7 @@ def replacement(ensemble, load, kinds, keeps_data=False):
                 assert "imported version-2" in ensemble[identity].log(), "it did not start with its predecessor's data"
         variety(ensemble)
     for member in [*ensemble.members.values(), *ensemble.retired]:
-        # Apache's servers know no transfer of the leadership. Ours does not use snapshotSizeFactor.
-        check_no_alarm([member], *ELECTION, "snapshotSizeFactor", *justified.get(member, []))
+        check_only_justified(member, justified.get(member, []))
 
 
 @scenario("AAA", load=SESSIONS_SURVIVE, config=MIXED)
@@ -476,7 +482,7 @@ def test_gap_in_apaches_log(ensemble, load):
         assert alarms and reported
     if reported:
         wait_event(ensemble[1], "vote now counts")
-    check_no_alarm([ensemble[1]], *ELECTION, "snapshotSizeFactor", *alarms)
+    check_only_justified(ensemble[1], alarms)
 
 
 @scenario(full="AAAAA", load=SESSIONS_SURVIVE, config=MIXED)

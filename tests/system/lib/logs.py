@@ -25,11 +25,12 @@ def warnings(log, *expected):
     return [line for line in lines(log, *expected) if line.split()[1] != "INFO"]
 
 
-def check_no_alarm(servers, *expected):
-    """Fails on any warning of our servers that has none of the `expected` texts, and on any hint of lost data."""
+def check_no_alarm(servers, *expected, losses=()):
+    """Fails on any warning of our servers that has none of the `expected` texts, and on any hint of lost data, except for
+    the texts of `losses` that the test has caused."""
     for server in (server for server in servers if server.kind == "zoo"):
         log = server.log()
-        found = warnings(log, *expected) + [line for line in lines(log) if ALARM.search(line)]
+        found = warnings(log, *expected, *losses) + [line for line in lines(log, *losses) if ALARM.search(line)]
         assert not found, "\n".join([f"{server.name} raises an alarm:", *found])
 
 
