@@ -32,8 +32,8 @@ struct Client {
     objects: Clients,
     /// Whether the bucket has taken an upload only with a checksum.
     needs_checksum: AtomicBool,
-    /// Whether the service has said that it has no conditional writes.
-    lacks_conditions: AtomicBool,
+    /// Whether the service has taken a request with a condition.
+    takes_conditions: AtomicBool,
     /// Runs on the calling thread. Only name lookups get other threads.
     runtime: Runtime,
 }
@@ -59,20 +59,25 @@ impl Client {
         self.put_with(&**summing, path, bytes).await.inspect(|()| self.needs_checksum.store(true, Ordering::Relaxed))
     }
 
-    /// Without conditional writes, this may overwrite an object. The archiver's test then refuses an ensemble.
+    /// In a service that has never taken a condition, this may overwrite an object. The archiver's test then refuses an
+    /// ensemble. It tests only once, so later refusals of a condition are errors.
     async fn put_with(&self, objects: &dyn ObjectStore, path: &Path, bytes: &Bytes) -> Result<(), Error> {
-        if !self.lacks_conditions.load(Ordering::Relaxed) {
-            match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
-                // The operator has set `AWS_CONDITIONAL_PUT=disabled`.
-                Err(Error::NotImplemented { .. }) => {}
-                Err(error) if error.to_string().contains("501 Not Implemented") => {}
-                result => return result.map(drop),
+        match objects.put_opts(path, bytes.clone().into(), PutMode::Create.into()).await {
+            result @ (Ok(_) | Err(Error::AlreadyExists { .. })) => {
+                self.takes_conditions.store(true, Ordering::Relaxed);
+                result.map(drop)
             }
+            Err(error) if refuses_conditions(&error) && !self.takes_conditions.load(Ordering::Relaxed) => {
+                objects.put(path, bytes.clone().into()).await.map(drop)
+            }
+            Err(error) => Err(error),
         }
-        objects.put(path, bytes.clone().into()).await?;
-        self.lacks_conditions.store(true, Ordering::Relaxed);
-        Ok(())
     }
+}
+
+/// Whether the service has no conditional writes, or the operator has set `AWS_CONDITIONAL_PUT=disabled`.
+fn refuses_conditions(error: &Error) -> bool {
+    matches!(error, Error::NotImplemented { .. }) || error.to_string().contains("501 Not Implemented")
 }
 
 impl BucketStore {
@@ -88,7 +93,7 @@ impl BucketStore {
         let objects = self.cloud.clients(&self.bucket)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().thread_name(THREAD_NAME).build();
         let runtime = runtime.map_err(|error| error.to_string())?;
-        let built = Client { objects, needs_checksum: false.into(), lacks_conditions: false.into(), runtime };
+        let built = Client { objects, needs_checksum: false.into(), takes_conditions: false.into(), runtime };
         Ok(client.insert(Arc::new(built)).clone())
     }
 

@@ -178,3 +178,22 @@ def test_only_a_single_server_may_use_a_store_that_refuses_conditions(new_proxy,
     server = start_server(archiving(s3_store), environment=proxy.environment)
     wait_archived(server, write(server))
     assert "the backup is intact" in backup("verify", s3_store, environment=proxy.environment)
+
+
+def test_a_store_that_has_taken_conditions_gets_no_write_without_one(new_proxy, s3_store, start_server):
+    proxy = new_proxy()
+    server = start_server(archiving(s3_store), environment=proxy.environment)
+    wait_archived(server, write(server))
+    unconditional = []
+
+    def refusal(request):
+        if request.command == "PUT" and "If-None-Match" not in request.headers:
+            unconditional.append(request)
+        return "If-None-Match" in request.headers and (501, "NotImplemented")
+
+    proxy.refusal = refusal
+    last = write(server)
+    wait_for("the server gives the write up", lambda: unconditional or "501 Not Implemented" in server.log())
+    proxy.refusal = lambda _: None
+    wait_archived(server, last)
+    assert not unconditional
