@@ -5,8 +5,6 @@
 //!
 //! A dispute is the name of an empty object: the zxid up to which the server shares the timeline.
 
-use bytes::Bytes;
-
 use super::error::{ArchiveError, Dispute};
 use super::format::zxid_of;
 use super::store::{Store, StoreError};
@@ -19,11 +17,7 @@ impl Dispute {
     }
 
     pub(super) fn record(self, store: &dyn Store) -> Result<(), StoreError> {
-        let name = self.object();
-        if !store.has(&name)? {
-            store.create(&name, Bytes::new())?;
-        }
-        Ok(())
+        store.mark(&self.object())
     }
 }
 

@@ -9,8 +9,6 @@
 use std::fmt;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::store::{Store, StoreError};
 use super::timeline::Timeline;
 
@@ -66,12 +64,7 @@ impl Timeline {
     }
 
     pub(super) fn record_period(&self, store: &dyn Store, period: Period) -> Result<(), StoreError> {
-        let name = period.object(self.number);
-        // A read is cheaper than a refused write, and also works in a full store.
-        if !store.has(&name)? {
-            store.create(&name, Bytes::new())?;
-        }
-        Ok(())
+        store.mark(&period.object(self.number))
     }
 
     /// Replaces the longer periods with `period`. A server that still has a longer one records it again.

@@ -82,6 +82,14 @@ pub trait Store: fmt::Debug + Send + Sync {
     }
     /// Writes an object unless its name is taken.
     fn create(&self, name: &str, bytes: Bytes) -> Result<Created, StoreError>;
+    /// Writes an empty object, whose name says everything, unless it exists.
+    fn mark(&self, name: &str) -> Result<(), StoreError> {
+        // A read is cheaper than a refused write, and also works in a full store.
+        if !self.has(name)? {
+            self.create(name, Bytes::new())?;
+        }
+        Ok(())
+    }
     /// Removes objects in this order. A missing object is no error.
     fn remove(&self, names: &[String]) -> Result<(), StoreError>;
 }
