@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata, OpenOptions};
 use std::io::{self, Seek, SeekFrom};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{
@@ -225,7 +225,19 @@ pub(super) fn date_after(path: &Path, time: i64, dating: Dating) -> bool {
     let last_modification = Timespec { tv_sec: next.max(now), tv_nsec: 0 };
     let times = Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification };
     // Only the owner may do that.
-    let _ = utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW);
+    if let Err(error) = utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)
+        && error != Errno::NOENT
+    {
+        static WARNED: Once = Once::new();
+        WARNED.call_once(|| {
+            tracing::warn!(
+                target: "storage",
+                file = %path.display(), %error,
+                "cannot set the time of a data file, so a mirror that compares times may miss its last writes; make the \
+                 server's user its owner, or use `rsync --checksum`"
+            );
+        });
+    }
     true
 }
 
