@@ -475,7 +475,7 @@ impl Copies {
         // A backup that was made with hard links must not change.
         let is_linked = disk.stat(name).is_some_and(|file| file.is_linked);
         if !self.whole[index] || is_linked {
-            match write_anew(disk, name, epochs) {
+            match replace_copy(disk, name, epochs) {
                 Err(DiskError::Full { .. }) if self.whole[index] => {}
                 written => return Ok(written.map(|()| true)?),
             }
@@ -486,7 +486,7 @@ impl Copies {
     }
 }
 
-fn write_anew(disk: &mut dyn Disk, name: &str, epochs: &Epochs) -> Result<(), DiskError> {
+fn replace_copy(disk: &mut dyn Disk, name: &str, epochs: &Epochs) -> Result<(), DiskError> {
     let unnamed = temporary(name);
     remove(disk, &unnamed)?;
     let file = disk.create(&unnamed, BLOCK_LEN as u64)?;

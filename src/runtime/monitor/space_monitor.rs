@@ -35,7 +35,8 @@ impl SpaceMonitor {
             process::inodes(folder).is_some_and(|(free, total)| free < (total / 10).min(INODES_ENOUGH))
         };
         let folder = places.into_iter().map(|place| place.folder()).find(lacks_inodes);
-        if let (false, Some(folder)) = (activity.lacks_inodes.swap(folder.is_some(), Ordering::Relaxed), folder) {
+        let was_reported = activity.lacks_inodes.swap(folder.is_some(), Ordering::Relaxed);
+        if !was_reported && let Some(folder) = folder {
             tracing::warn!(
                 target: "storage",
                 folder = %folder.display(),

@@ -93,7 +93,7 @@ def test_a_member_with_an_older_volume_of_the_log_waits_for_the_writes(new_ensem
     check_serve(ensemble, ensemble.ids, names)
 
 
-def test_empty_members_do_not_begin_anew_beside_one_with_damaged_files(new_ensemble):
+def test_empty_members_form_no_new_ensemble_beside_one_with_damaged_files(new_ensemble):
     ensemble = new_ensemble(config=QUICK)
     ensemble.start([2, 3])
     ensemble.start([1])

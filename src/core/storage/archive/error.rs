@@ -67,7 +67,7 @@ pub enum ArchiveError {
     /// The timeline with this number is gone, although the server was writing it.
     #[error("this server's archive is gone: timeline {0} has vanished from the store, and with it all earlier states")]
     Vanished(u32),
-    /// The store is empty or has begun anew, although the server has written the timeline with this number there.
+    /// The store is empty or has a new archive, although the server has written the timeline with this number there.
     #[error("this server's archive is gone: it has written timeline {0} to this store, which no longer has it")]
     Absent(u32),
     /// A running server has found writes in the archive that are not its own.

@@ -23,7 +23,8 @@ impl LogCore {
         let mut overwritten = Vec::new();
         for index in 0..self.guard.files.len() {
             let guarded = &mut self.guard.files[index];
-            let (kind, file) = (guarded.kind, guarded.file);
+            let kind = guarded.kind;
+            let file = guarded.file;
             let is_touched =
                 std::mem::take(&mut guarded.is_touched) || hurried.as_ref().is_some_and(|all| all.contains(&kind));
             let is_known = matches!(guarded.contents, Contents::Overwritten | Contents::AwaitsSnapshot);

@@ -81,11 +81,11 @@ fn only_the_operator_replaces_a_vanished_archive() {
     let status = server.archiver.status();
     assert!(since.is_some() && status.failing_since == since && !status.is_checked);
     let command = |mode| Archiver::new(options(mode, true), server.archiver.memory().clone(), 5);
-    let [once, anew] = [Mode::Once, Mode::NewTimeline].map(command);
+    let [once, new_timeline] = [Mode::Once, Mode::NewTimeline].map(command);
     let running = std::mem::replace(&mut server.archiver, once);
     assert_eq!(server.try_round(&store), Err(ArchiveError::Absent(1)));
     assert!(store.objects().is_empty());
-    server.archiver = anew;
+    server.archiver = new_timeline;
     server.round(&store);
     server.archiver = running;
     server.write(1);

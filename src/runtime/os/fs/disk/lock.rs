@@ -106,21 +106,23 @@ impl FolderLock {
     fn try_take(folder: &Path, mut directory: Option<Arc<Flock>>) -> Result<Option<Arc<Self>>, OpenError> {
         let failed = |action| move |source| OpenError::Folder { folder: folder.to_owned(), action, source };
         let lock = |file: io::Result<File>| file.and_then(Flock::try_new).map_err(failed("locking it"));
+        let lock_directory = |held: Option<Arc<Flock>>| match held {
+            Some(_) => Ok(held),
+            None => lock(File::open(folder)).map(|locked| locked.map(Arc::new)),
+        };
         owner::create_folders(folder).map_err(failed("creating it"))?;
         let path = folder.join(LOCK_FILE);
         // A backup of hard links shares the file, and so would share the lock. Nobody runs here if the directory is free.
         if path.metadata().is_ok_and(|file| file.nlink() > 1) {
-            directory =
-                directory.map_or_else(|| lock(File::open(folder)).map(|it| it.map(Arc::new)), |it| Ok(Some(it)))?;
-            let _ = directory.as_ref().map(|_| std::fs::remove_file(&path));
+            directory = lock_directory(directory)?;
+            if directory.is_some() {
+                let _ = std::fs::remove_file(&path);
+            }
         }
         let file = lock(OpenOptions::new().read(true).write(true).create(true).truncate(false).open(&path))?;
         let mut file = file.ok_or_else(|| in_use(folder))?;
         owner::hand_over(&path);
-        if directory.is_none() {
-            directory = lock(File::open(folder))?.map(Arc::new);
-        }
-        let Some(directory) = directory else { return Ok(None) };
+        let Some(directory) = lock_directory(directory)? else { return Ok(None) };
         // The process id only serves messages and scripts. A full disk must not keep the server from serving reads.
         let _ = file.0.set_len(0).and_then(|()| writeln!(file.0, "{}", std::process::id()));
         owner::hand_over_all(folder);
