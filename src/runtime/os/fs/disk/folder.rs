@@ -8,7 +8,7 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{
-    Advice, AtFlags, CWD, FallocateFlags, IFlags, Timespec, Timestamps, UTIME_OMIT, fadvise, fallocate, ioctl_getflags,
+    Advice, AtFlags, CWD, FallocateFlags, IFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, fadvise, fallocate, ioctl_getflags,
     ioctl_setflags, utimensat,
 };
 use rustix::io::{Errno, retry_on_intr};
@@ -224,8 +224,11 @@ pub(super) fn date_after(path: &Path, time: i64, dating: Dating) -> bool {
     }
     let last_modification = Timespec { tv_sec: next.max(now), tv_nsec: 0 };
     let times = Timestamps { last_access: Timespec { tv_sec: 0, tv_nsec: UTIME_OMIT }, last_modification };
-    // Only the owner may do that.
-    if let Err(error) = utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW)
+    let dated = match utimensat(CWD, path, &times, AtFlags::SYMLINK_NOFOLLOW) {
+        Err(Errno::PERM) => touch_from(path, next),
+        dated => dated,
+    };
+    if let Err(error) = dated
         && error != Errno::NOENT
     {
         static WARNED: Once = Once::new();
@@ -239,6 +242,20 @@ pub(super) fn date_after(path: &Path, time: i64, dating: Dating) -> bool {
         });
     }
     true
+}
+
+/// Only a file's owner may choose its time. Whoever may write to it can set the present time, so this waits for `second`.
+fn touch_from(path: &Path, second: i64) -> rustix::io::Result<()> {
+    /// File systems read a coarser clock.
+    const LAG_MS: i64 = 20;
+    const WAIT_MS_MAX: i64 = 2000;
+    let wait_ms = second * 1000 + LAG_MS - crate::os::clock::wall().0;
+    if wait_ms > WAIT_MS_MAX {
+        return Err(Errno::PERM);
+    }
+    std::thread::sleep(Duration::from_millis(wait_ms.max(0).cast_unsigned()));
+    let now = Timespec { tv_sec: 0, tv_nsec: UTIME_NOW };
+    utimensat(CWD, path, &Timestamps { last_access: now, last_modification: now }, AtFlags::SYMLINK_NOFOLLOW)
 }
 
 impl LockedFolder {
