@@ -60,7 +60,7 @@ const CONFINED: &[(&str, &[&str])] = &[
     ("object_store::", &["store"]),
     ("tokio::net", &["http"]),
     ("std::net::Tcp", &["os", "client", "bench"]),
-    ("std::fs", &["os", "datadir", "cli", "shell", "bench", "config"]),
+    ("std::fs", &["os", "datadir", "cli", "shell", "bench", "common", "config"]),
     // `storage` is listed because recovery decodes on several threads. Recovery joins the threads in order, so its
     // result does not depend on their timing.
     ("std::thread", &["os", "client", "datadir", "server", "http", "cli", "shell", "bench", "common", "storage"]),

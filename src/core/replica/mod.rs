@@ -55,7 +55,7 @@ mod start;
 mod ticks;
 mod transfer;
 
-pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN};
+pub use self::common::{LOG_SPACE_EXTRA_BYTES, USUAL_RECORD_LEN, estimated_snapshot_len};
 pub use crate::storage::epochs::Epochs;
 pub use event::{Action, Event, LearnerRank, Now, Options};
 pub use intake::{Intake, PORTION_MIN};

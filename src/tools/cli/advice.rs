@@ -21,12 +21,9 @@ use zoo_runtime::server::node::StartError;
 use super::failure::Failure;
 use super::summary::folders;
 use super::{EXIT_ADMIN_PORT, EXIT_DATA, EXIT_FAILED};
+use crate::common::folder::LATER;
 use crate::config::Config;
 use crate::http::{self, Interface};
-
-/// The advice for [`StorageError::Later`].
-pub(super) const LATER: &str =
-    "use the release that wrote it; nothing was changed. To downgrade, see \"Go back\" in the upgrade guide";
 
 /// The advice for [`Refusal::MemberData`].
 const STAY_OR_LEAVE: &str = "to stay in the ensemble, put the server.N lines back; an ensemble of one also needs \

@@ -19,8 +19,8 @@ use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 use super::advice::SEPARATE_COPIES;
 use super::args::{InspectArgs, LogCommand, LogDumpArgs};
 use super::describe::{self, Data, RecordJson};
-use super::folder::{LogFile, Target};
 use super::{EXIT_CONFIG, EXIT_FAILED, print_error};
+use crate::common::folder::{LogFile, Target};
 use crate::common::terminal;
 
 pub(super) fn run(command: &LogCommand) -> ExitCode {

@@ -15,9 +15,9 @@ use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 use zoo_runtime::server::unarchived;
 
-use super::advice::LATER;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
+use crate::common::folder::LATER;
 use crate::common::output::Output;
 use crate::common::setting::parse_setting;
 use crate::common::units::count_in;

@@ -20,6 +20,7 @@ use super::failure::Failure;
 use super::summary::folders;
 use super::takeover::ended;
 use super::{EXIT_CONFIG, EXIT_DATA, advice};
+use crate::common::folder::LATER;
 use crate::config::{self, Config, FOLDER};
 use crate::store::Location;
 
@@ -50,7 +51,7 @@ fn open(location: &Location) -> Result<Vec<Box<dyn Source>>, Failure> {
         Failure::new(EXIT_CONFIG, format!("cannot repair from this copy: {error}"), Some(location), Some(&advice))
     };
     // To skip such a copy would make --accept-loss give up what it holds.
-    let is_later = |error: &dyn Display| Failure::new(EXIT_DATA, error, Some(location), Some(advice::LATER));
+    let is_later = |error: &dyn Display| Failure::new(EXIT_DATA, error, Some(location), Some(LATER));
     let mut sources: Vec<Box<dyn Source>> = Vec::new();
     if let Location::Folder(path) = location {
         for folder in [config::folder(path), path.clone()].into_iter().filter(|folder| folder.is_dir()) {

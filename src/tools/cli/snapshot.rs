@@ -13,8 +13,8 @@ use zoo_core::wire::session_key::SessionKey;
 
 use super::args::{InspectArgs, SnapshotCommand, SnapshotDumpArgs};
 use super::describe::{self, AclJson, Data, StatJson};
-use super::folder::Target;
 use super::log::{Problem, finish, print_json, print_line};
+use crate::common::folder::Target;
 
 /// The number by which a znode refers to the open ACL (`world:anyone`). Snapshots do not store that ACL itself.
 const OPEN_LIST: u32 = u32::MAX;

@@ -14,6 +14,7 @@ use super::advice::data_failed;
 use super::args::{ExportArgs, ImportArgs, Preferred};
 use super::configure::configured;
 use super::failure::Failure;
+use super::needs::{Needs, memory_for};
 use super::{EXIT_DATA, EXIT_FAILED};
 use crate::config::Config;
 
@@ -59,6 +60,9 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     let limit = Memory::find().limit();
     let quota = replica::quota(&options.pipeline, limit).min(replica::ceiling(limit));
     let memory = view.approximate_memory();
+    let snapshot_bytes = replica::estimated_snapshot_len(view, found.sessions.len());
+    let has_log_folder = config.folders.data_log_dir != config.folders.data_dir;
+    let needs = Needs::new(memory, snapshot_bytes, options.storage.snapshots_retained, has_log_folder);
     // What `--cut-at` drops is no finding.
     let is_whole = matches!(reading.verdict, Ok(Import::Whole | Import::Accepted))
         && found.loss_warnings.is_empty()
@@ -66,13 +70,14 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     let json = json!({
         "whole": is_whole, "zxid": view.zxid().to_string(), "znodes": view.node_count(), "sessions": found.sessions.len(),
         "dropped_transactions": found.dropped, "digest_mismatches": found.digest_mismatches.0,
-        "warnings": found.loss_warnings, "memory_bytes": memory, "memory_quota_bytes": quota,
+        "warnings": found.loss_warnings, "memory_bytes": memory, "memory_quota_bytes": quota, "needs": needs,
     });
     let outcome = if reading.verdict.is_ok() { "can be imported" } else { "is incomplete" };
     output.result(&format!("{APACHE_FOLDER} {outcome}: {}\n", reading.text()), &json);
     if let Err(refusal) = reading.verdict.clone() {
         return Err(failed(refusal.into()));
     }
+    output.text(&needs.text());
     if memory >= quota {
         return Err(over_quota(memory, quota, options));
     }
@@ -86,8 +91,7 @@ fn over_quota(tree_bytes: u64, quota: u64, options: &Options) -> Failure {
     let problem = format!(
         "the tree takes {tree} MiB, but its memory quota is {quota} MiB, so the server would refuse writes that add data"
     );
-    // The rule of "Sizing" in the guide, which leaves room for growth.
-    let wanted = (tree * 5).div_ceil(2);
+    let wanted = memory_for(tree);
     let key = if options.pipeline.memory_quota.is_some() { ", and remove zoo.memory.quota" } else { "" };
     let advice =
         format!("raise the memory limit of the container or service, or zoo.memory, to {wanted}m or more{key}");

@@ -4,6 +4,7 @@ pub(crate) mod columns;
 pub(crate) mod connect;
 pub(crate) mod copy;
 pub(crate) mod election;
+pub(crate) mod folder;
 #[cfg(test)]
 pub(crate) mod generated;
 pub(crate) mod json;

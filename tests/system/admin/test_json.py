@@ -91,6 +91,7 @@ def test_the_commands_for_a_data_folder(start_server, tmp_path):
     shutil.rmtree(Path(server.data_folder, "zoo-1"))
     found = result("import", "--check", server.config_file)
     assert found["whole"] and (found["zxid"], found["znodes"]) == (exported["zxid"], exported["znodes"]) and found["zxid"] == last
+    assert found["needs"]["memory_bytes"] == 512 << 20 and 64 << 20 < found["needs"]["disk_bytes"] < 65 << 20
     assert result("import", server.config_file) == {"result": "imported"}
     certificates = result("certs", "zk1", "--out", tmp_path)
     assert [it["folder"] for it in certificates["members"]] == [str(tmp_path / "zk1")]

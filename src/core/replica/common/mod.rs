@@ -24,5 +24,6 @@ pub(super) use meter::SyncKind;
 #[cfg(test)]
 pub(super) use open_batch::BATCH_COST_MAX;
 pub(super) use request::{ClientRequest, SavedWrite, request_of};
+pub use snapshot_trigger::estimated_len as estimated_snapshot_len;
 pub(super) use state::{Common, SubmitOptions};
 pub(super) use timestamps::Timestamps;

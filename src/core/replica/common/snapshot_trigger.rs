@@ -53,7 +53,7 @@ pub(super) fn weight(view: &View) -> u64 {
 
 /// About how long a snapshot of this tree and its `sessions` is. The last snapshot would mislead after the tree has grown or
 /// shrunk.
-pub(super) fn estimated_len(view: &View, sessions: usize) -> u64 {
+pub fn estimated_len(view: &View, sessions: usize) -> u64 {
     let znodes = view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64;
     SNAPSHOT_BYTES_MIN + znodes + view.approximate_acl_size() + SNAPSHOT_BYTES_PER_SESSION * sessions as u64
 }

@@ -12,10 +12,10 @@ use zoo_runtime::os::fs::live_folder::LiveFolder;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
 use super::common;
-use crate::cli::advice::LATER;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
+use crate::common::folder::LATER;
 use crate::common::output::Output;
 use crate::config;
 use crate::store::Location;

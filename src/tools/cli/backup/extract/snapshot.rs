@@ -7,7 +7,7 @@ use zoo_core::tree::Tree;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
 use crate::cli::backup::common::{progress, recovery_options, tree_options};
-use crate::cli::folder::{SnapshotFile, Target};
+use crate::common::folder::{SnapshotFile, Target};
 use crate::common::logging::print_error;
 use crate::store::Location;
 

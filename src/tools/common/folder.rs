@@ -1,4 +1,4 @@
-//! Finds the files for the `log` and `snapshot` subcommands.
+//! Finds the files of a log and of snapshots, in our format or in Apache's.
 
 use std::fs;
 use std::io;
@@ -15,13 +15,16 @@ use zoo_core::storage::snapshot::snapshot_name;
 use zoo_runtime::datadir::has_data;
 use zoo_runtime::os::fs::live_folder::LiveFolder;
 
-use super::advice::LATER;
-use crate::common::logging::print_error;
+use super::logging::print_error;
 use crate::config::{self, APACHE_FOLDER};
+
+/// The advice for [`StorageError::Later`].
+pub(crate) const LATER: &str =
+    "use the release that wrote it; nothing was changed. To downgrade, see \"Go back\" in the upgrade guide";
 
 /// A file of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum LogFile {
+pub(crate) enum LogFile {
     /// A segment in this server's format.
     Own(u64),
     /// A log file in Apache's format.
@@ -29,7 +32,7 @@ pub(super) enum LogFile {
 }
 
 impl LogFile {
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Own(sequence) => segment_name(*sequence),
             Self::Apache(name) => name.clone(),
@@ -37,7 +40,7 @@ impl LogFile {
     }
 
     /// Reads the log file and passes each item in it to `show`. Returns whether the file is intact.
-    pub(super) fn scan(&self, disk: &mut dyn Disk, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
+    pub(crate) fn scan(&self, disk: &mut dyn Disk, show: &mut dyn FnMut(LogItem<'_>)) -> Result<bool, StorageError> {
         match self {
             Self::Own(sequence) => dump::log_segment(disk, *sequence, show),
             Self::Apache(name) => apache::dump::log(disk, name, show),
@@ -46,7 +49,7 @@ impl LogFile {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SnapshotFile {
+pub(crate) enum SnapshotFile {
     /// In this server's format.
     Own(Zxid),
     /// A snapshot in Apache's format, with its zxid and file name.
@@ -54,7 +57,7 @@ pub(super) enum SnapshotFile {
 }
 
 impl SnapshotFile {
-    pub(super) fn name(&self) -> String {
+    pub(crate) fn name(&self) -> String {
         match self {
             Self::Own(zxid) => snapshot_name(*zxid),
             Self::Apache(_, name) => name.clone(),
@@ -62,7 +65,7 @@ impl SnapshotFile {
     }
 
     /// Reads the snapshot and passes each decoded item to `show`. Returns whether the file is intact.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &self,
         disk: &mut dyn Disk,
         show: &mut dyn FnMut(SnapshotItem<'_>),
@@ -75,16 +78,16 @@ impl SnapshotFile {
 }
 
 /// The folder or file to inspect.
-pub(super) struct Target {
-    pub(super) folder: PathBuf,
+pub(crate) struct Target {
+    pub(crate) folder: PathBuf,
     /// The single file to inspect, or `None` to inspect all logs or snapshots in the folder.
-    pub(super) file: Option<String>,
+    pub(crate) file: Option<String>,
 }
 
 impl Target {
     /// Resolves the path from the command line. It may name a log or snapshot file, a folder of such files, or a
     /// `dataDir` that contains `zoo-1` or `version-2`.
-    pub(super) fn new(path: &Path) -> Result<Self, String> {
+    pub(crate) fn new(path: &Path) -> Result<Self, String> {
         let failed = |error: io::Error| format!("{}: {error}", path.display());
         if fs::metadata(path).map_err(failed)?.is_file() {
             let parent =
@@ -105,14 +108,14 @@ impl Target {
     }
 
     /// The folder as it is now, although a server may be running.
-    pub(super) fn open(&self) -> Result<LiveFolder, String> {
+    pub(crate) fn open(&self) -> Result<LiveFolder, String> {
         let mut folder = LiveFolder::open(&self.folder).map_err(|error| error.to_string())?;
         later::refuse(&mut folder).map_err(|error| format!("{}: {error}; {LATER}", self.folder.display()))?;
         Ok(folder)
     }
 
     /// The log files to inspect, oldest first.
-    pub(super) fn logs(&self, disk: &mut dyn Disk) -> Result<Vec<LogFile>, String> {
+    pub(crate) fn logs(&self, disk: &mut dyn Disk) -> Result<Vec<LogFile>, String> {
         let own = dump::segments(disk).map_err(|error| error.to_string())?;
         let mut all: Vec<_> = own.into_iter().map(LogFile::Own).collect();
         let others = apache::folder::logs(disk).map_err(|error| error.to_string())?;
@@ -121,7 +124,7 @@ impl Target {
     }
 
     /// The snapshots to inspect, oldest first.
-    pub(super) fn snapshots(&self, disk: &mut dyn Disk) -> Result<Vec<SnapshotFile>, String> {
+    pub(crate) fn snapshots(&self, disk: &mut dyn Disk) -> Result<Vec<SnapshotFile>, String> {
         let own = dump::snapshots(disk).map_err(|error| error.to_string())?;
         let mut all: Vec<_> = own.into_iter().map(SnapshotFile::Own).collect();
         let others = apache::folder::snapshots(disk).map_err(|error| error.to_string())?;
