@@ -12,8 +12,9 @@ use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::wire::connect::{ConnectResponse, PASSWORD_LEN};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::Xid;
-use zoo_core::wire::jute::{Put, put_frame};
+use zoo_core::wire::jute::{Put, Reader, put_frame};
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::request::CreateRequest;
 use zoo_core::wire::response::{put_header_reply, put_reply};
 use zoo_core::wire::stat::Stat;
 use zoo_runtime::os::executor::poller::Poller;
@@ -202,19 +203,26 @@ struct Replies {
     has_paused: bool,
 }
 
+fn stat_of(character: &Character) -> Stat {
+    Stat { version: 1, data_length: character.data_len as i32, ..Stat::default() }
+}
+
 impl Replies {
     fn new(character: Character) -> Self {
-        let letters = character.data_len.saturating_sub(if character.data_len >= DIGITS { DIGITS } else { 0 });
-        let mut body = if character.data_len >= DIGITS { vec![b'0'; DIGITS] } else { Vec::new() };
-        body.extend((0..letters).map(|at| b'a' + (at % 26) as u8));
-        let stat = Stat { version: 1, data_length: character.data_len as i32, ..Stat::default() };
-        let (mut data, mut only_stat) = (Vec::new(), Vec::new());
-        put_reply(&mut data, Xid(0), Zxid(1), |out| {
-            out.put_buffer(Some(&body));
-            stat.encode(out);
+        let mut stat = Vec::new();
+        put_reply(&mut stat, Xid(0), Zxid(1), |out| stat_of(&character).encode(out));
+        Self { character, data: Vec::new(), stat, requests: 0, sessions: 0, began: None, has_paused: false }
+    }
+
+    /// All znodes get the data of the last one that was created, apart from their digits.
+    fn keep(&mut self, data: &[u8]) {
+        let mut data = data.to_vec();
+        data.resize(self.character.data_len, 0);
+        self.data.clear();
+        put_reply(&mut self.data, Xid(0), Zxid(1), |out| {
+            out.put_buffer(Some(&data));
+            stat_of(&self.character).encode(out);
         });
-        put_reply(&mut only_stat, Xid(0), Zxid(1), |out| stat.encode(out));
-        Self { character, data, stat: only_stat, requests: 0, sessions: 0, began: None, has_paused: false }
     }
 
     fn pause_if_it_is_time(&mut self) {
@@ -258,8 +266,9 @@ impl Replies {
                     out[start + 4..start + 8].copy_from_slice(&xid.to_be_bytes());
                 }
                 OpCode::CREATE => {
-                    let path_len = i32::from_be_bytes(*body.first_chunk().expect("a path")) as usize;
-                    put_reply(out, Xid(xid), Zxid(1), |out| out.put_bytes(&body[..4 + path_len]));
+                    let create = CreateRequest::decode(op, &mut Reader::new(body)).expect("a create");
+                    self.keep(create.data.unwrap_or_default());
+                    put_reply(out, Xid(xid), Zxid(1), |out| out.put_ustring(&create.path));
                 }
                 OpCode::DELETE | OpCode::PING => put_header_reply(out, Xid(xid), Zxid(1), ErrorCode::OK),
                 OpCode::CLOSE_SESSION => {

@@ -156,6 +156,15 @@ fn a_rate_that_is_too_high_is_reported() {
 }
 
 #[test]
+fn a_goal_decides_the_exit_code_of_a_rate() {
+    for (goal, code) in [("p50=1h", 0), ("p50=1ns", 1)] {
+        // This rate allows 20 s for its only request.
+        let ran = against(Character::default(), &["--duration", "200ms", "--rate", "0.1", "--goal", goal]);
+        assert_eq!((ran.code, &ran.run["goal"]["met"]), (Some(code), &Value::Bool(code == 0)), "{}", ran.stderr);
+    }
+}
+
+#[test]
 fn an_unreachable_server_fails_the_run() {
     let port = TcpListener::bind("127.0.0.1:0").expect("listens").local_addr().expect("known").port();
     let ran = bench(&["get", "--server", &format!("127.0.0.1:{port}")]);
@@ -175,7 +184,11 @@ fn invalid_arguments_are_rejected() {
         (&["get", "--threads", "9", "--connections", "8"][..], "9 threads cannot share 8 connections"),
         (&["watch", "--threads", "2"][..], "one thread"),
         (&["lock", "--threads", "2"][..], "one thread"),
-        (&["election", "--rate", "5"][..], "omit --rate"),
+        (&["get", "--goal", "5ms"][..], "p99=5ms"),
+        (&["kafka", "--data", "5"][..], "does not use --data"),
+        (&["--load", "absent.toml"][..], "absent.toml"),
+        (&["get", "--server", "a:1", "--against", "a:1"][..], "the same servers"),
+        (&["compare", "absent.json", "b.json"][..], "absent.json"),
         (&["get", "--server", "a:1/zookeeper"][..], "is reserved"),
         (&["get", "--duration", "0"][..], "greater than zero"),
         (&["report"][..], "required"),
@@ -228,7 +241,7 @@ impl Drop for Server {
     }
 }
 
-const WORKLOADS: [&str; 13] = [
+const WORKLOADS: [&str; 15] = [
     "get",
     "set",
     "create",
@@ -242,6 +255,8 @@ const WORKLOADS: [&str; 13] = [
     "session",
     "watch",
     "connect",
+    "lock",
+    "election",
 ];
 
 #[test]
@@ -255,7 +270,7 @@ fn every_workload_succeeds_and_cleans_up() {
         // Keep few requests in flight, so that even a slow machine answers them within the short run.
         let few: &[&str] = match workload {
             "watch" => &["--watchers", "20"],
-            "session" | "connect" => &["--connections", "4"],
+            "session" | "connect" | "lock" | "election" => &["--connections", "4"],
             "create" | "ephemeral" => &["--connections", "4", "--outstanding", "4"],
             _ => &["--connections", "4", "--outstanding", "4", "--keys", "200"],
         };

@@ -2,7 +2,8 @@
 
 use zoo_core::wire::error_code::ErrorCode;
 
-use super::args::{LoadArgs, Workload};
+use super::job::Job;
+use super::workload::Workload;
 
 /// An upper bound of the bytes of a write, without its data and `--root`.
 const WRITE_OVERHEAD: u64 = 100;
@@ -23,17 +24,22 @@ pub(super) struct Advice {
 }
 
 impl Advice {
-    pub(super) fn new(args: &LoadArgs, servers: usize) -> Self {
+    pub(super) fn new(job: &Job, servers: usize) -> Self {
+        let args = &job.args;
         // One more is the control connection.
-        let connections = (args.connections() as usize).div_ceil(servers) + 1;
-        let option = if args.workload == Workload::Watch { "--watchers" } else { "--connections" };
+        let connections = job.connections().div_ceil(servers as u64) + 1;
+        let option = if args.workload == Some(Workload::Watch) { "--watchers" } else { "--connections" };
         let no_session = format!(
             ". This run needs {connections} connections to it: raise the server's maxClientCnxns (default 60), or lower \
              {option}. Other causes are maxCnxns, connection_throttle_tokens, an election, and a wrong use of --tls"
         );
-        let (writes, option) =
-            if args.workload == Workload::Multi { (args.multi_ops, "--data or --multi-ops") } else { (1, "--data") };
-        let len = u64::from(writes) * (u64::from(args.data) + args.root.len() as u64 + WRITE_OVERHEAD);
+        let option = match args.workload.filter(|workload| workload.file().is_none()) {
+            None => "the sizes in the load",
+            Some(Workload::Multi) => "--data or --multi-ops",
+            Some(_) => "--data",
+        };
+        let overhead = args.root.len() as u64 + u64::from(job.load.path_bytes) + WRITE_OVERHEAD;
+        let len = job.load.znodes.iter().map(|group| group.request_bytes(overhead)).max().unwrap_or(0);
         let no_answer = match len {
             ..SHORT_REQUEST => String::new(),
             _ => format!(

@@ -5,14 +5,18 @@ use std::time::Duration;
 
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, Subcommand, ValueEnum};
-use serde_json::{Value, json};
+use clap::{ArgMatches, Args, Subcommand};
 
+use super::goal::Goal;
 use super::keys::Distribution;
-use super::op::Op;
-use super::template::DIGITS;
+use super::load::{BYTES_MAX, CONNECTIONS_MAX, MULTI_OPS_MAX, ZNODES_MAX};
+use super::values::Kind;
+use super::workload::Workload;
 use crate::common::connect::{ConnectArgs, ServerArgs};
+use crate::common::output::Output;
 use crate::common::units::{count_in, parse_duration, parse_rate};
+
+pub(super) const TOLERANCE_PERCENT: u32 = 5;
 
 const AFTER_HELP: &str = "\
 A closed loop keeps --outstanding requests in flight on each connection. Latency is measured from the time \
@@ -35,6 +39,12 @@ Examples:
   zoo-server bench set --rate 5k,10k,20k --json > set.json
   # ... plot latency against throughput
   zoo-server bench report set.json -o report.html
+  # the highest rate at which 99 % of the answers take at most 5 ms
+  zoo-server bench mix --goal p99=5ms
+  # write a load file, then
+  zoo-server bench kafka --print-load > load.toml
+  # ... run it after your edits
+  zoo-server bench --load load.toml --rate 1k
   # fill a tree, then
   zoo-server bench get --root /big --keys 100k --prepare-only
   # ... read from it, as often as you like
@@ -48,8 +58,17 @@ Examples:
 
 Exit codes:
   0  all responses were correct
-  1  there were errors or wrong answers, or the run failed
-  2  invalid command line";
+  1  there were errors or wrong answers, the goal was missed, or the run failed
+  2  invalid command line or load file";
+
+const COMPARE_HELP: &str = "\
+Runs are paired if they have the same load, and the same rate or goal. Record them with --rounds 3 or more, \
+because the rounds show the noise.
+
+Exit codes:
+  0  B is faster than A, or within the noise, in every pair
+  1  B is slower in a pair, or has failed where A has not
+  2  a file is invalid, there is no pair, or a pair cannot be judged";
 
 /// Runs a load test against any server that speaks the ZooKeeper protocol, and measures the server's performance.
 #[derive(Args, Clone, Debug)]
@@ -57,7 +76,8 @@ Exit codes:
     after_help = AFTER_HELP,
     args_conflicts_with_subcommands = true,
     subcommand_negates_reqs = true,
-    override_usage = "zoo-server bench [OPTIONS] WORKLOAD\n       zoo-server bench report RUN.json... -o REPORT.html"
+    disable_help_subcommand = true,
+    override_usage = "zoo-server bench [OPTIONS] <WORKLOAD | --load FILE>\n       zoo-server bench <model | compare | report> ..."
 )]
 pub(crate) struct BenchArgs {
     #[command(subcommand)]
@@ -84,8 +104,46 @@ impl BenchArgs {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum BenchCommand {
+    /// Print a load file that resembles what a running ensemble does. It only reads.
+    Model(Box<ModelArgs>),
+    /// Say whether the runs of B are faster than those of A, slower, or within the noise.
+    #[command(after_help = COMPARE_HELP)]
+    Compare(CompareArgs),
     /// Compare saved runs in an HTML report.
     Report(ReportArgs),
+}
+
+/// Options of `bench model`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct ModelArgs {
+    /// The dataLogDir of one member, or else its dataDir. It may be Apache's, or a copy.
+    #[arg(value_name = "FOLDER")]
+    pub(super) folder: PathBuf,
+
+    #[command(flatten)]
+    pub(super) servers: ServerArgs,
+
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+}
+
+/// Options of `bench compare`.
+#[derive(Args, Clone, Debug)]
+pub(super) struct CompareArgs {
+    /// The baseline: a file with the output of `--json`.
+    #[arg(value_name = "A.json")]
+    pub(super) first: PathBuf,
+
+    /// The runs to judge. Leave it out if A.json has two servers, from --against.
+    #[arg(value_name = "B.json")]
+    pub(super) second: Option<PathBuf>,
+
+    /// A difference of up to this many percent counts as none.
+    #[arg(long, value_name = "P", default_value_t = TOLERANCE_PERCENT, value_parser = count_in(0..=1000))]
+    pub(super) tolerance: u32,
+
+    #[command(flatten)]
+    pub(super) output: Output,
 }
 
 /// Options of `bench report`.
@@ -104,157 +162,73 @@ pub(super) struct ReportArgs {
     pub(super) title: String,
 }
 
-/// The kind of load.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(super) enum Workload {
-    /// getData requests on the keys (the benchmark's znodes; --keys sets their number)
-    Get,
-    /// setData of keys
-    Set,
-    /// create requests, with a separate parent znode for each connection
-    Create,
-    /// delete requests on the --keys znodes; once all are deleted, they are recreated outside the measurement
-    Delete,
-    /// exists requests on the keys
-    Exists,
-    /// getChildren2 of keys; --children sets the number of children per key
-    Children,
-    /// getData and setData of keys; --write-percent sets the share of writes
-    Mix,
-    /// RaftKeeper's mix: 45 % getChildren2 of one znode with 100 names of 50 bytes, 45 % getData and 8 % setData of keys,
-    /// 1 % create and 1 % delete
-    ListMix,
-    /// multi with --multi-ops setData operations; each multi counts as one operation
-    Multi,
-    /// Alternating create and delete of ephemeral znodes
-    Ephemeral,
-    /// Session lifecycle: each connection repeatedly connects, creates an ephemeral znode and closes
-    Session,
-    /// Repeated setData on one watched znode (--watchers sets the number of watching connections); measures the latency
-    /// of each event
-    Watch,
-    /// Open and close sessions as fast as possible, --connections at a time
-    Connect,
-    /// The lock recipe: --connections contenders take one lock in turn; measures the time to get it
-    Lock,
-    /// The election recipe: each leader of --connections contenders closes its session at once; measures the time until
-    /// the next one leads
-    Election,
-}
-
-impl Workload {
-    /// The workload's name, as written on the command line.
-    pub(super) fn name(self) -> String {
-        self.to_possible_value().expect("every workload has a name").get_name().to_owned()
-    }
-
-    /// The operations that count toward throughput.
-    pub(super) const fn headline(self) -> &'static [Op] {
-        match self {
-            Self::Get => &[Op::Get],
-            Self::Set => &[Op::Set],
-            Self::Create => &[Op::Create],
-            Self::Delete => &[Op::Delete],
-            Self::Exists => &[Op::Exists],
-            Self::Children => &[Op::Children],
-            Self::Mix => &[Op::Get, Op::Set],
-            Self::ListMix => &[Op::Get, Op::Set, Op::Create, Op::Delete, Op::Children],
-            Self::Multi => &[Op::Multi],
-            Self::Ephemeral => &[Op::Create, Op::Delete],
-            Self::Session => &[Op::Session],
-            Self::Watch => &[Op::Event],
-            Self::Connect => &[Op::Connect],
-            Self::Lock => &[Op::Lock],
-            Self::Election => &[Op::Election],
-        }
-    }
-
-    /// Whether the keys must exist before the run.
-    pub(super) const fn wants_keys(self) -> bool {
-        matches!(
-            self,
-            Self::Get
-                | Self::Set
-                | Self::Exists
-                | Self::Children
-                | Self::Mix
-                | Self::ListMix
-                | Self::Multi
-                | Self::Watch
-        )
-    }
-
-    /// Whether `--outstanding` applies. The other workloads send one request at a time.
-    pub(super) const fn pipelines(self) -> bool {
-        !matches!(self, Self::Session | Self::Watch | Self::Connect | Self::Lock | Self::Election)
-    }
-
-    /// Whether the connections contend in one queue of znodes.
-    pub(super) const fn is_recipe(self) -> bool {
-        matches!(self, Self::Lock | Self::Election)
-    }
-
-    /// Whether the workload creates znodes below a separate parent per connection.
-    pub(super) const fn wants_parents(self) -> bool {
-        matches!(self, Self::Create | Self::ListMix | Self::Ephemeral | Self::Session)
-    }
-}
-
 /// Fails if the command line has an option that its workload does not use.
 pub(crate) fn reject_unused_options(matches: &ArgMatches) -> Result<(), clap::Error> {
-    let Some(&workload) = matches.get_one::<Workload>("workload") else { return Ok(()) };
-    let chooses_keys = workload.wants_keys() && workload != Workload::Watch;
+    let named = matches.get_one::<Workload>("workload").copied();
+    // A file has all sizes.
+    let fixed = named.filter(|workload| workload.file().is_none());
+    let chooses_keys = fixed.is_none_or(Workload::chooses_keys);
     let options = [
-        ("connections", workload != Workload::Watch),
-        ("outstanding", workload.pipelines()),
-        ("data", workload != Workload::Connect),
-        ("keys", chooses_keys || workload == Workload::Delete),
+        ("connections", fixed != Some(Workload::Watch)),
+        ("outstanding", fixed.is_none_or(Workload::pipelines)),
+        ("data", fixed.is_some_and(|workload| workload != Workload::Connect)),
+        ("value_kind", fixed != Some(Workload::Connect)),
+        ("keys", fixed.is_some_and(|workload| chooses_keys || workload == Workload::Delete)),
         ("distribution", chooses_keys),
         ("seed", chooses_keys),
-        ("write_percent", workload == Workload::Mix),
-        ("multi_ops", workload == Workload::Multi),
-        ("children", workload == Workload::Children),
-        ("watchers", workload == Workload::Watch),
+        ("write_percent", fixed == Some(Workload::Mix)),
+        ("multi_ops", fixed == Some(Workload::Multi)),
+        ("children", fixed == Some(Workload::Children)),
+        ("watchers", fixed == Some(Workload::Watch)),
     ];
     let is_given = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
     let Some((id, _)) = options.into_iter().find(|&(id, is_used)| !is_used && is_given(id)) else { return Ok(()) };
-    let problem = format!("the workload {} does not use --{}: omit it\n", workload.name(), id.replace('_', "-"));
+    let subject =
+        named.map_or_else(|| "a load file".to_owned(), |workload| format!("the workload {}", workload.name()));
+    let problem = format!("{subject} does not use --{}: omit it\n", id.replace('_', "-"));
     Err(clap::Error::raw(ErrorKind::ArgumentConflict, problem))
 }
 
-/// The children of the keys.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Lists {
-    /// This many keys have children, from the first one on.
-    pub(super) keys: u32,
-    pub(super) children: u32,
-    /// The number of letters before the digits of a child's name.
-    pub(super) letters: usize,
-}
-
-/// The options of one benchmark run.
+/// The options of a benchmark.
 #[derive(Args, Clone, Debug)]
 pub(super) struct LoadArgs {
     /// The workload to run.
-    #[arg(value_enum, value_name = "WORKLOAD")]
-    pub(super) workload: Workload,
+    #[arg(value_enum, value_name = "WORKLOAD", required_unless_present = "load")]
+    pub(super) workload: Option<Workload>,
 
-    /// The connect string. `load` takes it from `BenchArgs::servers`.
-    #[arg(skip)]
-    pub(super) hosts: String,
+    /// Run the load in this file instead of a workload.
+    #[arg(long, value_name = "FILE", conflicts_with = "workload", help_heading = "Load")]
+    pub(super) load: Option<PathBuf>,
 
-    /// Number of connections, each with its own session. They are spread over the servers.
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = count_in(1..=1_000_000), help_heading = "Load")]
-    pub(super) connections: u32,
+    /// Print the load as a file, and exit.
+    #[arg(long, help_heading = "Load")]
+    #[arg(conflicts_with_all = ["rates", "goal", "rounds", "against", "json", "hgrm", "hlog", "prepare_only"])]
+    pub(super) print_load: bool,
 
-    /// Maximum number of requests in flight per connection.
-    #[arg(long, value_name = "N", default_value_t = 32, value_parser = count_in(1..=1_000_000), help_heading = "Load")]
-    pub(super) outstanding: u32,
+    /// Connections, each with a session (default: 32, or the load file's).
+    #[arg(long, value_name = "N", value_parser = count_in(1..=CONNECTIONS_MAX), help_heading = "Load")]
+    pub(super) connections: Option<u32>,
 
-    /// Total requests per second (default: as fast as the server responds). A list such as 5k,10k,20k makes one run
-    /// for each rate. For watch, it is the rate of the writes.
+    /// Requests in flight per connection (default: 32, or the load file's).
+    #[arg(long, value_name = "N", value_parser = count_in(1..=CONNECTIONS_MAX), help_heading = "Load")]
+    pub(super) outstanding: Option<u32>,
+
+    /// Requests per second, or writes for watch (default: the load file's, or as fast as possible). A list such as 5k,10k
+    /// makes a run for each.
     #[arg(long = "rate", value_name = "N,...", value_delimiter = ',', value_parser = parse_rate, help_heading = "Load")]
     pub(super) rates: Vec<f64>,
+
+    /// Find the highest rate within a latency, such as p99=5ms, or check --rate.
+    #[arg(long, value_name = "GOAL", help_heading = "Load")]
+    pub(super) goal: Option<Goal>,
+
+    /// Run the same load on these servers too, in turns, and compare them with those of --server.
+    #[arg(long, value_name = "SERVERS", conflicts_with_all = ["hgrm", "hlog", "name"], help_heading = "Load")]
+    pub(super) against: Option<String>,
+
+    /// Repeat everything this many times, so that a comparison knows the noise (default: 1, or 3 with --against).
+    #[arg(long, value_name = "N", value_parser = count_in(1..=1000), conflicts_with = "hgrm", help_heading = "Load")]
+    pub(super) rounds: Option<u32>,
 
     /// Duration of the measurement: 10s, 500ms, 2m.
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = parse_duration, help_heading = "Load")]
@@ -269,23 +243,27 @@ pub(super) struct LoadArgs {
     pub(super) threads: u32,
 
     /// Bytes of data in each znode.
-    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = count_in(0..=64 << 20), help_heading = "Work")]
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = count_in(0..=BYTES_MAX), help_heading = "Work")]
     pub(super) data: u32,
 
+    /// What the data resembles (default: opaque, or as in the load file).
+    #[arg(long, value_enum, value_name = "KIND", help_heading = "Work")]
+    pub(super) value_kind: Option<Kind>,
+
     /// Number of znodes to use (default: 1000, or 100000 for delete).
-    #[arg(long, value_name = "N", value_parser = count_in(1..=100_000_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", value_parser = count_in(1..=ZNODES_MAX), help_heading = "Work")]
     pub(super) keys: Option<u32>,
 
-    /// How the znode for each request is chosen.
-    #[arg(long, value_enum, default_value = "uniform", help_heading = "Work")]
-    pub(super) distribution: Distribution,
+    /// How the znode for each request is chosen (default: uniform, or as in the load file).
+    #[arg(long, value_enum, help_heading = "Work")]
+    pub(super) distribution: Option<Distribution>,
 
     /// For mix: percentage of writes.
     #[arg(long, value_name = "P", default_value_t = 10, value_parser = count_in(0..=100), help_heading = "Work")]
     pub(super) write_percent: u32,
 
     /// For the multi workload: number of setData operations per request.
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = count_in(1..=10_000), help_heading = "Work")]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = count_in(1..=MULTI_OPS_MAX), help_heading = "Work")]
     pub(super) multi_ops: u32,
 
     /// For the children workload: number of child znodes per key.
@@ -315,14 +293,14 @@ pub(super) struct LoadArgs {
 
     /// Create the znodes and exit.
     #[arg(long, help_heading = "Znodes")]
-    #[arg(conflicts_with_all = ["rates", "duration", "warm_up", "name", "json", "hgrm", "hlog", "server_stages"])]
+    #[arg(conflicts_with_all = ["rates", "goal", "rounds", "duration", "warm_up", "name", "json", "hgrm", "hlog", "server_stages"])]
     pub(super) prepare_only: bool,
 
     /// Name of the run in reports.
     #[arg(long, value_name = "LABEL", help_heading = "Result")]
     pub(super) name: Option<String>,
 
-    /// Print the result as JSON, and the table to standard error. With several rates, it is a list of results.
+    /// Print the result or the list of results as JSON, and the table to standard error.
     #[arg(long, help_heading = "Result")]
     pub(super) json: bool,
 
@@ -331,97 +309,16 @@ pub(super) struct LoadArgs {
     #[arg(long, value_name = "PREFIX", help_heading = "Result")]
     pub(super) hgrm: Option<PathBuf>,
 
-    /// Write an interval log of HdrHistogram, with one histogram of nanoseconds for each second.
+    /// Write an interval log of HdrHistogram, in nanoseconds. Each second has a histogram of all operations without a
+    /// tag, and one for each operation with its name as the tag.
     #[arg(long, value_name = "FILE", help_heading = "Result")]
     pub(super) hlog: Option<PathBuf>,
 
-    /// Show the time that requests spend in each server stage (zk_stage_* in mntr, read before and after the run).
+    /// Show the mean time that the run's requests spend in each stage of the servers (zk_stage_* in mntr).
     #[arg(long, help_heading = "Result")]
     pub(super) server_stages: bool,
 
     /// Print only the result, without progress.
     #[arg(short, long, help_heading = "Result")]
     pub(super) quiet: bool,
-}
-
-impl LoadArgs {
-    /// The name of the run in reports.
-    pub(super) fn label(&self) -> String {
-        self.name.clone().unwrap_or_else(|| self.workload.name())
-    }
-
-    /// The options of each run: one for each rate, or one for the closed loop.
-    pub(super) fn runs(&self) -> Vec<Self> {
-        let run = |at: usize| Self {
-            rates: self.rates.get(at).copied().into_iter().collect(),
-            reuse: self.reuse || (self.keep && at > 0),
-            ..self.clone()
-        };
-        (0..self.rates.len().max(1)).map(run).collect()
-    }
-
-    /// The fixed rate of one of the [`Self::runs`].
-    pub(super) fn rate(&self) -> Option<f64> {
-        self.rates.first().copied()
-    }
-
-    /// How many counted operations one request of the fixed rate causes.
-    pub(super) fn operations_per_request(&self) -> u64 {
-        if self.workload == Workload::Watch { self.watchers.into() } else { 1 }
-    }
-
-    /// Total number of connections.
-    pub(super) const fn connections(&self) -> u32 {
-        match self.workload {
-            Workload::Watch => self.watchers + 1,
-            _ => self.connections,
-        }
-    }
-
-    /// Number of znodes to prepare.
-    pub(super) const fn key_count(&self) -> u32 {
-        match self.workload {
-            Workload::Watch => 1,
-            Workload::Delete => match self.keys {
-                Some(keys) => keys,
-                None => 100_000,
-            },
-            _ => match self.keys {
-                Some(keys) => keys,
-                None => 1000,
-            },
-        }
-    }
-
-    pub(super) const fn lists(&self) -> Lists {
-        match self.workload {
-            Workload::ListMix => Lists { keys: 1, children: 100, letters: 50 - DIGITS },
-            Workload::Children => Lists { keys: self.key_count(), children: self.children, letters: 1 },
-            _ => Lists { keys: 0, children: self.children, letters: 1 },
-        }
-    }
-
-    /// Returns the options of this run as JSON, to be recorded in the result file.
-    pub(super) fn to_json(&self) -> Value {
-        json!({
-            "hosts": self.hosts,
-            "connections": self.connections(),
-            "outstanding": if self.workload.pipelines() { self.outstanding } else { 1 },
-            "rate": self.rate(),
-            "duration_s": self.duration.as_secs_f64(),
-            "warm_up_s": self.warm_up.as_secs_f64(),
-            "threads": self.threads,
-            "data": self.data,
-            "keys": self.key_count(),
-            "distribution": self.distribution.to_possible_value().map(|value| value.get_name().to_owned()),
-            "write_percent": self.write_percent,
-            "multi_ops": self.multi_ops,
-            "children": self.lists().children,
-            "watchers": self.watchers,
-            "seed": self.seed,
-            "root": self.root,
-            "keep": self.keep,
-            "reuse": self.reuse,
-        })
-    }
 }

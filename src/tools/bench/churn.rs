@@ -4,12 +4,14 @@
 use zoo_core::wire::create_mode::CreateMode;
 use zoo_core::wire::op::OpCode;
 
-use super::args::Workload;
+use super::checks;
 use super::connection::{Connection, Slot};
+use super::digits::NUMBER_MAX;
+use super::layout::Scratch;
 use super::op::Op;
 use super::record::Recorder;
-use super::requests::{Layout, check_empty, check_path, create};
-use super::template::{NUMBER_MAX, Template};
+use super::template::Template;
+use super::values::Values;
 use super::worker::{After, Work};
 
 /// Steps of a session's lifecycle.
@@ -23,17 +25,17 @@ const CLOSED: u32 = 3;
 pub(super) struct Churn {
     with_ephemeral: bool,
     create: Template,
-    child_head: Vec<u8>,
+    scratch: String,
     /// Whether the response that is being handled has passed its check. An error response is never checked.
     is_good: bool,
 }
 
 impl Churn {
-    pub(super) fn new(workload: Workload, layout: &Layout) -> Self {
+    pub(super) fn new(with_ephemeral: bool, scratch: &Scratch, values: &Values) -> Self {
         Self {
-            with_ephemeral: workload == Workload::Session,
-            create: create(&layout.child(), &layout.pattern, 1, CreateMode::Ephemeral),
-            child_head: format!("{}/", layout.scratch).into_bytes(),
+            with_ephemeral,
+            create: Template::create(&scratch.child(), values, CreateMode::Ephemeral),
+            scratch: scratch.0.clone(),
             is_good: false,
         }
     }
@@ -56,19 +58,19 @@ impl Work for Churn {
         }
         if connection.step == OPENED && self.with_ephemeral {
             connection.step = ASKED;
-            let slot = Slot { since, key: connection.counter, op: Op::Create };
+            let slot = Slot::new(Op::Create, connection.counter, since);
             connection.push(&self.create, &[connection.number, connection.counter], slot);
         } else {
             let key = std::mem::replace(&mut connection.step, CLOSED);
-            connection.push_rare(OpCode::CLOSE_SESSION, Slot { since, key, op: Op::Close }, |_| {});
+            connection.push_rare(OpCode::CLOSE_SESSION, Slot::new(Op::Close, key, since), |_| {});
         }
         true
     }
 
     fn check(&mut self, connection: &Connection, slot: Slot, _: i64, body: &[u8]) -> Result<(), &'static str> {
         match slot.op {
-            Op::Create => check_path(&self.child_head, connection.number, slot.key, body),
-            _ => check_empty(body),
+            Op::Create => checks::created(&self.scratch, connection.number, slot.key, body),
+            _ => checks::empty(body),
         }?;
         self.is_good = true;
         Ok(())
@@ -83,7 +85,7 @@ impl Work for Churn {
             return After::Go;
         }
         if is_good && slot.key == CREATED {
-            record.answer(Slot { since: connection.open_since, key: 0, op: Op::Session }, now);
+            record.answer(Slot::new(Op::Session, 0, connection.open_since), now);
         }
         After::Ended
     }

@@ -11,6 +11,7 @@ use zoo_runtime::client::frames::{next_xid, put_ping, put_request};
 use zoo_runtime::client::handshake::{self, Credentials};
 use zoo_runtime::client::sasl::Exchange;
 
+use super::made::Made;
 use super::op::Op;
 use super::socket::{Access, Socket};
 use super::template::Template;
@@ -29,6 +30,14 @@ pub(super) struct Slot {
     /// A value that the workload needs again when the response arrives. Usually it is the number in the znode's name.
     pub(super) key: u32,
     pub(super) op: Op,
+    /// The index of the znode's group, for a workload that has several.
+    pub(super) group: u8,
+}
+
+impl Slot {
+    pub(super) const fn new(op: Op, key: u32, since: u64) -> Self {
+        Self { since, key, op, group: 0 }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -59,6 +68,8 @@ pub(super) struct Connection {
     /// The index of the server to connect to, in the list of hosts. After a connection failure, it advances to the next
     /// host.
     pub(super) host: usize,
+    /// How many hosts have failed it since it was last open.
+    pub(super) failures: usize,
     /// The received bytes of a frame that has not arrived completely.
     pub(super) input: Vec<u8>,
     output: Vec<u8>,
@@ -89,16 +100,18 @@ pub(super) struct Connection {
     pub(super) counter: u32,
     /// The workload's current step on this connection.
     pub(super) step: u32,
+    pub(super) made: Made,
 }
 
 impl Connection {
     pub(super) fn new(number: u32, host: usize, outstanding: usize) -> Self {
-        let slot = Slot { since: 0, key: 0, op: Op::Get };
+        let slot = Slot::new(Op::Get, 0, 0);
         Self {
             number,
             state: State::Down { retry_at: 0 },
             stream: None,
             host,
+            failures: 0,
             input: Vec::new(),
             output: Vec::new(),
             written: 0,
@@ -118,6 +131,7 @@ impl Connection {
             issued: 0,
             counter: 0,
             step: 0,
+            made: Made::default(),
         }
     }
 
@@ -148,7 +162,7 @@ impl Connection {
     /// Adds a request to the batch.
     pub(super) fn push(&mut self, template: &Template, numbers: &[u32], slot: Slot) {
         let xid = self.allocate_xid(slot);
-        template.put(&mut self.output, xid, numbers);
+        template.put(&mut self.output, xid, numbers, u64::from(self.number) << 32 ^ self.sent);
     }
 
     /// Like `push`, but for a request without a template: `encode` writes the request's body.
@@ -288,7 +302,7 @@ mod tests {
         let template = Template::new(OpCode::SYNC, |_| {});
         for key in [5, 6] {
             assert!(connection.has_space());
-            connection.push(&template, &[], Slot { since: 1, key, op: Op::Get });
+            connection.push(&template, &[], Slot::new(Op::Get, key, 1));
         }
         assert!(!connection.has_space());
         assert!(connection.answer(2).is_none(), "out-of-order response");
@@ -296,7 +310,7 @@ mod tests {
         assert!(connection.answer(1).is_none(), "duplicate response");
         assert_eq!(connection.answer(2).map(|slot| slot.key), Some(6));
         assert!(connection.answer(3).is_none(), "response without a request");
-        connection.push(&template, &[], Slot { since: 1, key: 7, op: Op::Get });
+        connection.push(&template, &[], Slot::new(Op::Get, 7, 1));
         assert_eq!(connection.drop_stream(9), 1);
         assert_eq!((connection.outstanding(), connection.state), (0, State::Down { retry_at: 9 }));
     }

@@ -5,18 +5,20 @@ use std::error::Error;
 use std::time::{Duration, SystemTime};
 
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::interval_log::IntervalLogWriterBuilder;
+use hdrhistogram::serialization::interval_log::{IntervalLogWriterBuilder, Tag};
 use hdrhistogram::serialization::{Deserializer, Serializer, V2DeflateSerializer, V2Serializer};
 
-/// The histogram of each second. They are encoded, because a plain one takes 270 kB.
+use super::op::Op;
+
+/// The histograms of each second: one of all operations, and one of each. They are encoded, because a plain one takes 270 kB.
 #[derive(Debug, Default)]
-pub(super) struct Intervals(BTreeMap<u64, Vec<u8>>);
+pub(super) struct Intervals(BTreeMap<(u64, Option<Op>), Vec<u8>>);
 
 impl Intervals {
-    pub(super) fn insert(&mut self, second: u64, latencies: &Histogram<u64>) {
+    pub(super) fn insert(&mut self, second: u64, op: Option<Op>, latencies: &Histogram<u64>) {
         let mut encoded = Vec::new();
         V2Serializer::new().serialize(latencies, &mut encoded).expect("a vector takes all bytes");
-        self.0.insert(second, encoded);
+        self.0.insert((second, op), encoded);
     }
 }
 
@@ -42,14 +44,13 @@ pub(super) fn encode(runs: &[Run<'_>]) -> Result<Vec<u8>, Box<dyn Error>> {
     for run in runs {
         log.write_comment(&run.title)?;
         let offset = run.started.duration_since(base).unwrap_or_default();
-        for (second, encoded) in &run.intervals.0 {
+        for ((second, op), encoded) in &run.intervals.0 {
             let latencies: Histogram<u64> = Deserializer::new().deserialize(&mut encoded.as_slice())?;
             let start = Duration::from_secs(*second);
             // The log has milliseconds, and its readers divide by the length.
             let length = run.elapsed.saturating_sub(start).clamp(Duration::from_millis(1), Duration::from_secs(1));
-            log.write_histogram(&latencies, offset + start, length, None)?;
+            log.write_histogram(&latencies, offset + start, length, op.and_then(|op| Tag::new(op.name())))?;
         }
-        // Java's reader would return a tagged histogram like any other, and so count these requests.
         if run.unsent > 0 {
             log.write_comment(&format!("{} more requests were due but never sent", run.unsent))?;
         }

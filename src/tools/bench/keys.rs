@@ -3,7 +3,8 @@
 use zoo_core::random::Random;
 
 /// How keys are chosen.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Deserialize, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
 pub(crate) enum Distribution {
     /// All keys are equally likely.
     Uniform,
@@ -70,16 +71,6 @@ impl Keys {
                 key
             }
         }
-    }
-
-    /// A number below 100.
-    pub(super) const fn roll(&mut self) -> u32 {
-        below(&mut self.random, 100)
-    }
-
-    /// Returns true with the given probability, in percent.
-    pub(super) fn percent(&mut self, percent: u32) -> bool {
-        self.roll() < percent
     }
 }
 
@@ -167,13 +158,5 @@ mod tests {
         assert_eq!(draw(1, 0), draw(1, 0));
         assert_ne!(draw(1, 0), draw(2, 0));
         assert_ne!(draw(1, 0), draw(1, 1));
-    }
-
-    #[test]
-    fn percentages() {
-        let mut keys = Keys::new(Distribution::Uniform, 1, 1, 0, 1);
-        let writes = (0..10_000).filter(|_| keys.percent(20)).count();
-        assert!((1800..2200).contains(&writes), "{writes}");
-        assert!(!keys.percent(0) && keys.percent(100));
     }
 }

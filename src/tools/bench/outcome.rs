@@ -1,6 +1,5 @@
 //! Formats the result of a benchmark run as a table, as JSON and as percentile files.
 
-use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -9,12 +8,13 @@ use std::{fs, io};
 use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use super::args::LoadArgs;
 use super::environment::Environment;
+use super::goal::Grade;
 use super::hlog::{self, Intervals};
-use super::op::Op;
-use super::record::Faults;
-use super::stages::{self, ServerStages};
+use super::job::{Job, Schedule};
+use super::load::{Crew, Role, Task};
+use super::record::{ByOperation, Faults, histogram};
+use super::stages::{self, Stages};
 use crate::common::columns::{grouped, size};
 
 /// Identifies the format of the JSON result file.
@@ -40,22 +40,49 @@ pub(super) struct SecondStats {
     pub(super) max_us: f64,
 }
 
+/// One run.
 #[derive(Debug)]
-pub(super) struct Outcome {
-    pub(super) args: LoadArgs,
+pub(super) struct Outcome<'a> {
+    pub(super) job: &'a Job,
+    /// The connect string.
+    pub(super) hosts: String,
+    pub(super) root: String,
     pub(super) is_tls: bool,
+    pub(super) rate: Option<f64>,
+    /// The first round is 0.
+    pub(super) round: u32,
+    pub(super) figures: Figures,
+}
+
+/// How far a crew has kept to its schedule.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Tally {
+    /// Its successful operations that count toward throughput.
+    pub(super) answered: u64,
+    pub(super) unsent: u64,
+}
+
+/// What a run has measured.
+#[derive(Debug)]
+pub(super) struct Figures {
+    /// The servers that had connections.
     pub(super) servers: Vec<String>,
+    /// Why others had none, or fewer.
+    pub(super) detours: Vec<String>,
     pub(super) environment: Environment,
     /// The end of the warm-up.
     pub(super) started: SystemTime,
     /// Duration of the measurement, including the wait for the last responses.
     pub(super) elapsed: Duration,
+    /// The part of that time in which no response could arrive, because the first ones were on their way.
+    pub(super) in_transit: Duration,
+    pub(super) crews: Vec<Tally>,
     /// The latencies of the successful operations that count toward throughput.
     pub(super) all: Histogram<u64>,
     /// How long the requests had waited that were due but never sent.
     pub(super) unsent: Histogram<u64>,
     pub(super) intervals: Intervals,
-    pub(super) by_operation: BTreeMap<Op, Histogram<u64>>,
+    pub(super) by_operation: ByOperation,
     pub(super) timeline: Vec<SecondStats>,
     pub(super) faults: Faults,
     pub(super) lateness: Option<Histogram<u64>>,
@@ -64,7 +91,32 @@ pub(super) struct Outcome {
     /// CPU time of the generator during warm-up and measurement, as a fraction of one core.
     pub(super) generator_cores: f64,
     /// The time that requests spent in each server stage. Empty without `--server-stages`.
-    pub(super) stages: Vec<ServerStages>,
+    pub(super) stages: Vec<(String, Stages)>,
+}
+
+impl Figures {
+    pub(super) fn new(crews: usize) -> Self {
+        Self {
+            servers: Vec::new(),
+            detours: Vec::new(),
+            environment: Environment::default(),
+            started: SystemTime::now(),
+            elapsed: Duration::ZERO,
+            in_transit: Duration::ZERO,
+            crews: vec![Tally::default(); crews],
+            all: histogram(),
+            unsent: histogram(),
+            intervals: Intervals::default(),
+            by_operation: ByOperation::new(),
+            timeline: Vec::new(),
+            faults: Faults::default(),
+            lateness: None,
+            sent_bytes: 0,
+            received_bytes: 0,
+            generator_cores: 0.0,
+            stages: Vec::new(),
+        }
+    }
 }
 
 /// Converts nanoseconds to microseconds.
@@ -86,15 +138,16 @@ fn latency(histogram: &Histogram<u64>) -> Value {
     })
 }
 
-impl Outcome {
+impl Outcome<'_> {
     pub(super) fn per_second(&self, count: u64) -> f64 {
-        if self.elapsed.is_zero() { 0.0 } else { count as f64 / self.elapsed.as_secs_f64() }
+        if self.figures.elapsed.is_zero() { 0.0 } else { count as f64 / self.figures.elapsed.as_secs_f64() }
     }
 
     /// The latencies of all operations that were due. Without the unsent ones, a stall at the end would hardly show.
     pub(super) fn with_unsent(&self) -> Histogram<u64> {
-        let (mut due, weight) = (self.all.clone(), self.args.operations_per_request());
-        for step in self.unsent.iter_recorded() {
+        let mut due = self.figures.all.clone();
+        let weight = self.job.crews[0].operations_per_request.into();
+        for step in self.figures.unsent.iter_recorded() {
             due.saturating_record_n(step.value_iterated_to(), step.count_at_value().saturating_mul(weight));
         }
         due
@@ -102,47 +155,80 @@ impl Outcome {
 
     /// Why the fixed rate does not count as sustained. `None` if it does, or if the run has no fixed rate.
     pub(super) fn shortfall(&self) -> Option<&'static str> {
-        let due = self.args.rate()? * self.elapsed.as_secs_f64();
-        let answered = self.all.len() as f64 / self.args.operations_per_request() as f64;
-        // A backlog from the warm-up can remain although the answers keep pace.
-        let missing = (due - answered).max(self.unsent.len() as f64);
-        if self.faults.count() > 0 {
+        let all_due = self.rate? * self.figures.elapsed.saturating_sub(self.figures.in_transit).as_secs_f64();
+        let is_behind = |(crew, tally): (&Crew, &Tally)| {
+            let due = all_due * crew.share;
+            let answered = tally.answered as f64 / f64::from(crew.operations_per_request);
+            // A backlog from the warm-up can remain although the answers keep pace.
+            (due - answered).max(tally.unsent as f64) > due * SHORTFALL_MAX + 1.0
+        };
+        if self.figures.faults.count() > 0 {
             Some("there were failures")
-        } else if self.elapsed < self.args.duration {
+        } else if self.figures.elapsed < self.job.args.duration {
             Some("the run was interrupted")
-        } else if self.all.is_empty() || missing > due * SHORTFALL_MAX + 1.0 {
-            Some("the answers fell behind")
+        } else if self.figures.all.is_empty() {
+            Some("nothing was answered")
         } else {
-            None
+            let (crew, _) = self.job.crews.iter().zip(&self.figures.crews).find(|pair| is_behind(*pair))?;
+            Some(match crew.role {
+                _ if self.job.crews.len() == 1 => "the answers fell behind",
+                Role::Requests | Role::Deletes => "the answers fell behind",
+                Role::Watch => "the watches fell behind",
+                Role::Lock | Role::Election => "the contenders fell behind",
+                Role::Session | Role::Connect => "the short sessions fell behind",
+            })
         }
+    }
+
+    /// How it has done, if there is a goal.
+    pub(super) fn grade(&self) -> Option<Grade> {
+        Some(match self.job.args.goal? {
+            _ if self.shortfall().is_some() => Grade::Overloaded,
+            goal if goal.is_met_by(&self.with_unsent()) => Grade::Met,
+            _ => Grade::Missed,
+        })
+    }
+
+    pub(super) fn goal_text(&self) -> Option<String> {
+        let goal = self.job.args.goal?;
+        let reached = format!("{} is {}", goal.percentile, time(goal.reached(&self.with_unsent())));
+        Some(match (self.grade()?, self.shortfall()) {
+            (_, Some(why)) => format!("the goal {goal} is missed, because {why}"),
+            (Grade::Met, _) => format!("the goal {goal} is met, {reached}"),
+            _ => format!("the goal {goal} is missed, {reached}"),
+        })
     }
 
     /// The run's name, with its fixed rate.
     pub(super) fn title(&self) -> String {
-        let name = self.args.label();
-        self.args.rate().map(|asked| format!("{name} at {} /s", rate(asked))).unwrap_or(name)
+        let name = self.job.label();
+        self.rate.map_or_else(|| name.to_owned(), |asked| format!("{name} at {} /s", rate(asked)))
     }
 
     pub(super) fn to_hlog(&self) -> hlog::Run<'_> {
-        let Self { started, elapsed, ref intervals, .. } = *self;
-        hlog::Run { title: self.title(), started, elapsed, intervals, unsent: self.unsent.len() }
+        let Figures { started, elapsed, ref intervals, ref unsent, .. } = self.figures;
+        hlog::Run { title: self.title(), started, elapsed, intervals, unsent: unsent.len() }
     }
 
     /// What the reader must know to interpret the figures.
-    fn warnings(&self) -> Vec<String> {
-        let mut warnings = Vec::new();
-        if let Some((asked, why)) = self.args.rate().zip(self.shortfall()) {
+    pub(super) fn warnings(&self) -> Vec<String> {
+        let detour = |why| format!("Some connections went to another server: {why}.");
+        let mut warnings: Vec<_> = self.figures.detours.iter().map(detour).collect();
+        if let Some((asked, why)) = self.rate.zip(self.shortfall()) {
             warnings.push(format!("The rate of {} /s was not sustained: {why}.", rate(asked)));
         }
-        if !self.unsent.is_empty() {
-            let hint =
-                if self.args.workload.pipelines() { " If the server is not busy, raise --outstanding." } else { "" };
+        if !self.figures.unsent.is_empty() {
+            let hint = if self.job.crews[0].role.pipelines() {
+                " If the server is not busy, raise --outstanding."
+            } else {
+                ""
+            };
             warnings.push(format!(
                 "{} requests were due but never sent, so the latencies are lower bounds.{hint}",
-                grouped(self.unsent.len())
+                grouped(self.figures.unsent.len())
             ));
         }
-        if self.generator_cores >= BUSY * f64::from(self.args.threads) {
+        if self.figures.generator_cores >= BUSY * f64::from(self.job.args.threads) {
             warnings
                 .push("The load generator was busy, and may be the limit: use more --threads or machines.".to_owned());
         }
@@ -151,6 +237,7 @@ impl Outcome {
 
     pub(super) fn to_json(&self) -> Value {
         let by_operation: serde_json::Map<String, Value> = self
+            .figures
             .by_operation
             .iter()
             .map(|(op, histogram)| {
@@ -168,40 +255,51 @@ impl Outcome {
             })
             .collect();
         let timeline: Vec<Value> = self
+            .figures
             .timeline
             .iter()
             .map(|stats| json!([stats.second, stats.operations, stats.p50_us, stats.p99_us, stats.max_us]))
             .collect();
-        let mut options = self.args.to_json();
+        let mut options = self.job.options_json();
+        options["hosts"] = self.hosts.as_str().into();
+        options["root"] = self.root.as_str().into();
+        options["rate"] = self.rate.into();
         options["tls"] = self.is_tls.into();
         json!({
             "format": FORMAT,
-            "name": self.args.label(),
-            "workload": self.args.workload.name(),
+            "name": self.job.label(),
+            "workload": self.job.workload,
+            "load": self.job.load,
+            "round": self.round,
+            "goal": self.job.args.goal.map(|goal| json!({
+                "text": goal.to_string(),
+                "met": self.grade() == Some(Grade::Met),
+                "searched": matches!(self.job.schedule, Schedule::Search),
+            })),
             "options": options,
-            "servers": self.servers,
-            "environment": self.environment,
-            "started": self.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
-            "seconds": self.elapsed.as_secs_f64(),
-            "operations": self.all.len(),
-            "per_second": self.per_second(self.all.len()),
-            "sustained": self.args.rate().map(|_| self.shortfall().is_none()),
+            "servers": self.figures.servers,
+            "environment": self.figures.environment,
+            "started": self.figures.started.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs(),
+            "seconds": self.figures.elapsed.as_secs_f64(),
+            "operations": self.figures.all.len(),
+            "per_second": self.per_second(self.figures.all.len()),
+            "sustained": self.rate.map(|_| self.shortfall().is_none()),
             "warnings": self.warnings(),
             "bytes_per_second": {
-                "sent": self.per_second(self.sent_bytes),
-                "received": self.per_second(self.received_bytes),
+                "sent": self.per_second(self.figures.sent_bytes),
+                "received": self.per_second(self.figures.received_bytes),
             },
-            "errors": self.faults.errors_by_name(),
-            "wrong": self.faults.wrong,
-            "examples": self.faults.examples,
-            "unsent": self.unsent.len(),
+            "errors": self.figures.faults.errors_by_name(),
+            "wrong": self.figures.faults.wrong,
+            "examples": self.figures.faults.examples,
+            "unsent": self.figures.unsent.len(),
             "latency_us": latency(&due),
             "by_operation": by_operation,
             "percentiles": percentiles,
             "timeline": timeline,
-            "lateness_us": self.lateness.as_ref().map(latency),
-            "generator_cores": self.generator_cores,
-            "server_stages": stages::to_json(&self.stages),
+            "lateness_us": self.figures.lateness.as_ref().map(latency),
+            "generator_cores": self.figures.generator_cores,
+            "server_stages": stages::to_json(&self.figures.stages),
         })
     }
 
@@ -210,30 +308,31 @@ impl Outcome {
         let out = &mut text;
         let _ = writeln!(
             out,
-            "{}: {} operations in {:.2} s, {} /s   ({} sent, {} received; this tool used {:.2} of a core)",
-            self.args.label(),
-            grouped(self.all.len()),
-            self.elapsed.as_secs_f64(),
-            rate(self.per_second(self.all.len())),
-            bytes(self.per_second(self.sent_bytes)),
-            bytes(self.per_second(self.received_bytes)),
-            self.generator_cores,
+            "{}: {} operations in {:.2} s, {} /s   ({} values; {} sent, {} received; this tool used {:.2} of a core)",
+            self.job.label(),
+            grouped(self.figures.all.len()),
+            self.figures.elapsed.as_secs_f64(),
+            rate(self.per_second(self.figures.all.len())),
+            self.job.kinds(),
+            bytes(self.per_second(self.figures.sent_bytes)),
+            bytes(self.per_second(self.figures.received_bytes)),
+            self.figures.generator_cores,
         );
         let _ = writeln!(
             out,
             "\n{:<10}{:>13}{:>11}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}{:>10}",
             "latency", "operations", "/s", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"
         );
-        for (op, histogram) in &self.by_operation {
+        for (op, histogram) in &self.figures.by_operation {
             self.row(out, op.name(), histogram, true);
         }
-        if self.args.workload.headline().len() > 1 {
-            self.row(out, "all", &self.all, true);
+        if self.job.load.tasks().count() > 1 || self.job.load.weight(Task::Ephemeral) > 0.0 {
+            self.row(out, "all", &self.figures.all, true);
         }
-        if !self.unsent.is_empty() {
+        if !self.figures.unsent.is_empty() {
             self.row(out, "+ unsent", &self.with_unsent(), false);
         }
-        if let Some(lateness) = &self.lateness {
+        if let Some(lateness) = &self.figures.lateness {
             let (p99, max) = (lateness.value_at_quantile(0.99), lateness.max());
             let _ = writeln!(
                 out,
@@ -242,19 +341,22 @@ impl Outcome {
                 time(max)
             );
         }
-        out.push_str(&stages::to_table(&self.stages));
+        out.push_str(&stages::to_table(&self.figures.stages));
         for warning in self.warnings() {
             let _ = writeln!(out, "\n{warning}");
         }
-        if self.faults.count() > 0 {
+        if let Some(text) = self.goal_text() {
+            let _ = writeln!(out, "\nResult: {text}.");
+        }
+        if self.figures.faults.count() > 0 {
             let _ = writeln!(out, "\nFAILURES:");
-            for (name, count) in self.faults.errors_by_name() {
+            for (name, count) in self.figures.faults.errors_by_name() {
                 let _ = writeln!(out, "  {count:>12}  {name}");
             }
-            if self.faults.wrong > 0 {
-                let _ = writeln!(out, "  {:>12}  wrong answers", self.faults.wrong);
+            if self.figures.faults.wrong > 0 {
+                let _ = writeln!(out, "  {:>12}  wrong answers", self.figures.faults.wrong);
             }
-            for example in &self.faults.examples {
+            for example in &self.figures.faults.examples {
                 let _ = writeln!(out, "                e.g. {example}");
             }
         }
@@ -288,9 +390,9 @@ impl Outcome {
             name.push(end);
             PathBuf::from(name)
         };
-        fs::write(with(".hgrm"), percentile_file(&self.all))?;
-        if self.by_operation.len() > 1 {
-            for (op, histogram) in &self.by_operation {
+        fs::write(with(".hgrm"), percentile_file(&self.figures.all))?;
+        if self.figures.by_operation.len() > 1 {
+            for (op, histogram) in &self.figures.by_operation {
                 fs::write(with(&format!("-{}.hgrm", op.name())), percentile_file(histogram))?;
             }
         }
@@ -354,38 +456,33 @@ fn bytes(per_second: f64) -> String {
 mod tests {
     use clap::{Args, Command, FromArgMatches};
 
-    use super::super::record::histogram;
+    use super::super::args::LoadArgs;
+    use super::super::op::Op;
     use super::*;
 
-    fn outcome() -> Outcome {
+    fn outcome() -> Outcome<'static> {
         outcome_of("get")
     }
 
     /// A run of two seconds with 500 operations per second.
-    fn outcome_of(words: &str) -> Outcome {
+    fn outcome_of(words: &str) -> Outcome<'static> {
         let line = format!("bench --duration 2s {words}");
         let matches = LoadArgs::augment_args(Command::new("bench")).get_matches_from(line.split(' '));
+        let job = Box::leak(Box::new(Job::new(&LoadArgs::from_arg_matches(&matches).unwrap()).unwrap()));
         let mut all = histogram();
         (1..=1000).for_each(|value| all.record(value * 1000).expect("value is within bounds"));
-        Outcome {
-            args: LoadArgs::from_arg_matches(&matches).expect("valid options"),
-            is_tls: false,
-            servers: vec!["127.0.0.1:2181".to_owned()],
-            environment: Environment::default(),
-            started: UNIX_EPOCH,
+        let figures = Figures {
             elapsed: Duration::from_secs(2),
-            by_operation: BTreeMap::from([(Op::Get, all.clone())]),
+            crews: vec![Tally { answered: 1000, unsent: 0 }],
+            by_operation: ByOperation::from([(Op::Get, all.clone())]),
             all,
-            unsent: histogram(),
-            intervals: Intervals::default(),
             timeline: vec![SecondStats { second: 0, operations: 500, p50_us: 1.0, p99_us: 2.0, max_us: 3.0 }],
-            faults: Faults::default(),
-            lateness: None,
             sent_bytes: 2000,
             received_bytes: 4000,
-            generator_cores: 0.5,
-            stages: Vec::new(),
-        }
+            ..Figures::new(1)
+        };
+        let rate = job.args.rates.first().copied();
+        Outcome { job, hosts: "a:1".to_owned(), root: "/bench".to_owned(), is_tls: false, rate, round: 0, figures }
     }
 
     #[test]
@@ -406,7 +503,7 @@ mod tests {
 
     #[test]
     fn percentile_file_uses_the_hdrhistogram_format() {
-        let text = percentile_file(&outcome().all);
+        let text = percentile_file(&outcome().figures.all);
         let rows: Vec<Vec<f64>> = text
             .lines()
             .skip(2)
@@ -425,8 +522,11 @@ mod tests {
         assert!(outcome_of("get --rate 520").shortfall().is_some(), "all requests were sent, but answered late");
         assert_eq!(outcome_of("watch --watchers 50 --rate 10").shortfall(), None);
         assert!(outcome_of("watch --watchers 50 --rate 20").shortfall().is_some(), "events are not writes");
-        let changes: [fn(&mut Outcome); 3] =
-            [|run| run.faults.wrong = 1, |run| run.elapsed /= 2, |run| run.unsent.saturating_record_n(1, 100)];
+        let changes: [fn(&mut Outcome<'_>); 3] = [
+            |run| run.figures.faults.wrong = 1,
+            |run| run.figures.elapsed /= 2,
+            |run| run.figures.crews[0].unsent = 100,
+        ];
         for change in changes {
             let mut run = outcome_of("get --rate 500");
             change(&mut run);
@@ -436,7 +536,11 @@ mod tests {
 
     #[test]
     fn a_busy_generator_is_reported() {
-        let warnings = |words| Outcome { generator_cores: 0.95, ..outcome_of(words) }.warnings().len();
+        let warnings = |words| {
+            let mut run = outcome_of(words);
+            run.figures.generator_cores = 0.95;
+            run.warnings().len()
+        };
         assert_eq!((warnings("get"), warnings("get --threads 2")), (1, 0));
     }
 
@@ -444,9 +548,9 @@ mod tests {
     fn table_shows_failures() {
         let mut outcome = outcome();
         assert!(!outcome.to_table().contains("FAILURES"));
-        outcome.faults.wrong = 3;
-        outcome.faults.examples.push("get: not its data".to_owned());
-        outcome.unsent.saturating_record_n(1, 7);
+        outcome.figures.faults.wrong = 3;
+        outcome.figures.faults.examples.push("get: not its data".to_owned());
+        outcome.figures.unsent.saturating_record_n(1, 7);
         let table = outcome.to_table();
         assert!(table.contains("3  wrong answers") && table.contains("e.g. get: not its data"), "{table}");
         assert!(table.contains("7 requests were due but never sent"), "{table}");

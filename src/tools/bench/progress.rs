@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 
 use super::hlog::Intervals;
+use super::op::Op;
 use super::outcome::{SecondStats, time, us};
-use super::record::{Second, histogram};
+use super::record::{Latencies, Second, histogram};
 use crate::common::columns::grouped;
 
 /// Interval between progress lines when standard error is not a terminal.
@@ -74,11 +75,18 @@ pub(super) fn count(screen: &mut Screen, what: &str, done: &AtomicU64, total: u6
     screen.clear();
 }
 
+/// The reports for a second that some threads have yet to finish.
+#[derive(Debug, Default)]
+struct OpenSecond {
+    finished_threads: usize,
+    latencies: Vec<Latencies>,
+}
+
 /// Per-second statistics, merged from all threads.
 #[derive(Debug)]
 pub(super) struct Timeline {
     threads: usize,
-    open: BTreeMap<u64, (usize, Histogram<u64>)>,
+    open: BTreeMap<u64, OpenSecond>,
     finished: Vec<SecondStats>,
     /// Only kept for `--hlog`.
     intervals: Option<Intervals>,
@@ -102,7 +110,7 @@ impl Timeline {
             if second.is_whole {
                 *errors.entry(number).or_insert(0) += second.errors;
             }
-            if let Some(stats) = self.add(&second) {
+            if let Some(stats) = self.add(second) {
                 let errors = errors.remove(&number).unwrap_or(0);
                 let faults = if errors > 0 { format!("   {} ERRORS", grouped(errors)) } else { String::new() };
                 screen.show(&format!(
@@ -121,32 +129,41 @@ impl Timeline {
 
     /// Adds one thread's latencies for one second of the run. Returns the combined statistics of that second once every
     /// thread has finished reporting it.
-    fn add(&mut self, second: &Second) -> Option<SecondStats> {
-        let (threads, values) = self.open.entry(second.number).or_insert_with(|| (0, histogram()));
-        *threads += usize::from(second.is_whole);
-        for &(value, count) in &second.values {
-            values.saturating_record_n(value, count);
-        }
-        if *threads < self.threads {
+    fn add(&mut self, second: Second) -> Option<SecondStats> {
+        let open = self.open.entry(second.number).or_default();
+        open.finished_threads += usize::from(second.is_whole);
+        open.latencies.extend(second.latencies);
+        if open.finished_threads < self.threads {
             return None;
         }
-        let (_, values) = self.open.remove(&second.number).expect("the entry was inserted above");
-        Some(self.close(second.number, &values))
+        let open = self.open.remove(&second.number).expect("the entry was inserted above");
+        Some(self.close(second.number, &open.latencies))
     }
 
-    fn close(&mut self, second: u64, values: &Histogram<u64>) -> SecondStats {
+    fn close(&mut self, second: u64, latencies: &[Latencies]) -> SecondStats {
+        let merged = |is_wanted: &dyn Fn(&Latencies) -> bool| {
+            let mut merged = histogram();
+            let values =
+                latencies.iter().filter(|latencies| is_wanted(latencies)).flat_map(|latencies| &latencies.values);
+            values.for_each(|&(value, count)| merged.saturating_record_n(value, count));
+            merged
+        };
+        let all = merged(&|latencies| latencies.is_headline);
         if let Some(intervals) = &mut self.intervals {
-            intervals.insert(second, values);
+            intervals.insert(second, None, &all);
+            for op in Op::ALL.into_iter().filter(|op| latencies.iter().any(|latencies| latencies.op == *op)) {
+                intervals.insert(second, Some(op), &merged(&|latencies| latencies.op == op));
+            }
         }
-        let stats = summarize(second, values);
+        let stats = summarize(second, &all);
         self.finished.push(stats);
         stats
     }
 
     /// Returns one `SecondStats` for each of the first `seconds`, and all intervals. Seconds without responses are included.
     pub(super) fn finish(mut self, seconds: u64) -> (Vec<SecondStats>, Intervals) {
-        for (number, (_, values)) in std::mem::take(&mut self.open) {
-            self.close(number, &values);
+        for (number, open) in std::mem::take(&mut self.open) {
+            self.close(number, &open.latencies);
         }
         let found: BTreeMap<u64, SecondStats> = self.finished.iter().map(|stats| (stats.second, *stats)).collect();
         let none = |second| SecondStats { second, operations: 0, p50_us: 0.0, p99_us: 0.0, max_us: 0.0 };
@@ -172,15 +189,21 @@ mod tests {
     #[test]
     fn threads_make_one_timeline_without_gaps() {
         let mut timeline = Timeline::new(2, false);
-        let second = |number, value| Second { number, is_whole: true, values: vec![(value, 10)], errors: 0 };
-        assert!(timeline.add(&second(0, 1000)).is_none());
-        let both = timeline.add(&second(0, 2000)).expect("both threads have reported");
+        let of = |op, value| Latencies { op, is_headline: op == Op::Get, values: vec![(value, 10)] };
+        let second = |number, value| Second {
+            number,
+            is_whole: true,
+            latencies: vec![of(Op::Get, value), of(Op::Set, 9)],
+            errors: 0,
+        };
+        assert!(timeline.add(second(0, 1000)).is_none());
+        let both = timeline.add(second(0, 2000)).expect("both threads have reported");
         assert_eq!((both.operations, both.p50_us, both.max_us), (20, 1.0, 2.0));
         // A run can consist of several measurements. Here one measurement ends partway through second number 2, and the
         // next measurement covers the rest of that second.
         let part = Second { is_whole: false, ..second(2, 1000) };
-        assert!(timeline.add(&part).is_none() && timeline.add(&part).is_none());
-        timeline.add(&second(2, 1000));
+        assert!(timeline.add(part.clone()).is_none() && timeline.add(part).is_none());
+        timeline.add(second(2, 1000));
         let (finished, _) = timeline.finish(4);
         let seen: Vec<_> = finished.iter().map(|stats| (stats.second, stats.operations)).collect();
         assert_eq!(seen, [(0, 20), (1, 0), (2, 30), (3, 0)]);

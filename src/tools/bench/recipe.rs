@@ -11,11 +11,13 @@ use zoo_core::wire::op::OpCode;
 use zoo_core::wire::request::{PathVersionRequest, PathWatchRequest};
 use zoo_core::wire::watch_event::EventType;
 
+use super::checks;
 use super::connection::{Connection, Slot};
+use super::layout::Scratch;
 use super::op::Op;
 use super::record::Recorder;
-use super::requests::{Layout, check_empty, create, read};
 use super::template::{PLACEHOLDERS, Template};
+use super::values::Values;
 use super::worker::{After, Work};
 
 pub(super) type Lock = Recipe<false>;
@@ -75,12 +77,12 @@ pub(super) struct Recipe<const IS_ELECTION: bool> {
 }
 
 impl<const IS_ELECTION: bool> Recipe<IS_ELECTION> {
-    pub(super) fn new(contenders: u32, layout: &Layout) -> Self {
-        let prefix = format!("{}/{}-", layout.scratch, PLACEHOLDERS[0]);
+    pub(super) fn new(contenders: u32, Scratch(parent): &Scratch, values: &Values) -> Self {
+        let prefix = format!("{parent}/{}-", PLACEHOLDERS[0]);
         Self {
-            parent: layout.scratch.clone(),
-            create: create(&prefix, &layout.pattern, 0, CreateMode::EphemeralSequential),
-            list: read(OpCode::GET_CHILDREN2, &layout.scratch, false),
+            parent: parent.clone(),
+            create: Template::create(&prefix, values, CreateMode::EphemeralSequential),
+            list: Template::read(OpCode::GET_CHILDREN2, parent, false),
             contenders: vec![Contender { step: Step::Enter, since: 0, watched: None }; contenders as usize],
             granted: 0,
             resigned_at: None,
@@ -121,8 +123,12 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
         self.contender(connection).step = Step::Enter;
     }
 
+    fn follows_up(&self, connection: &Connection) -> bool {
+        self.contenders[connection.number as usize].step != Step::Enter
+    }
+
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool {
-        let slot = |op| Slot { since, key: 0, op };
+        let slot = |op| Slot::new(op, 0, since);
         let contender = &mut self.contenders[connection.number as usize];
         match contender.step {
             Step::AwaitEvent | Step::AwaitResponse => return false,
@@ -154,7 +160,7 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
             Op::Create => Step::List,
             Op::Watch => Step::AwaitEvent,
             Op::Children => self.step_in_queue(connection.number, body)?,
-            _ => check_empty(body).map(|()| Step::Enter)?,
+            _ => checks::empty(body).map(|()| Step::Enter)?,
         };
         Ok(())
     }
@@ -170,9 +176,11 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
             // The request has failed, or the znode to watch is already gone.
             Step::AwaitResponse => self.contender(connection).step = Step::List,
             Step::Leave(_) if IS_ELECTION => {
-                record.answer(Slot { since: self.resigned_at.unwrap_or(since), key: 0, op: Op::Election }, now);
+                // At a fixed rate, there may have been no contender for a while.
+                let since = self.resigned_at.unwrap_or(since).max(connection.open_since);
+                record.answer(Slot::new(Op::Election, 0, since), now);
             }
-            Step::Leave(_) => record.answer(Slot { since, key: 0, op: Op::Lock }, now),
+            Step::Leave(_) => record.answer(Slot::new(Op::Lock, 0, since), now),
             _ => {}
         }
         After::Go
@@ -206,11 +214,10 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
 mod tests {
     use zoo_core::wire::jute::Put;
 
-    use super::super::template::Pattern;
     use super::*;
 
     fn lock() -> Lock {
-        Lock::new(3, &Layout { root: "/r".to_owned(), scratch: "/r/q".to_owned(), pattern: Pattern::new(0) })
+        Lock::new(3, &Scratch("/r/q".to_owned()), &Values::empty())
     }
 
     fn listing(names: &[&str]) -> Vec<u8> {

@@ -21,6 +21,9 @@ const EXAMPLES_MAX: usize = 5;
 
 const SECOND: u64 = 1_000_000_000;
 
+/// The latencies of each operation that has occurred.
+pub(super) type ByOperation = BTreeMap<Op, Histogram<u64>>;
+
 /// Creates an empty histogram for latencies in nanoseconds.
 pub(super) fn histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, LATENCY_MAX, DIGITS).expect("constant bounds")
@@ -33,10 +36,19 @@ pub(super) struct Second {
     pub(super) number: u64,
     /// Whether this one-second interval is complete. If not, another report for the same interval may follow.
     pub(super) is_whole: bool,
-    /// The latencies measured in this second, as pairs of a latency and the number of responses that had it.
-    pub(super) values: Vec<(u64, u64)>,
+    pub(super) latencies: Vec<Latencies>,
     /// Errors and wrong answers so far.
     pub(super) errors: u64,
+}
+
+/// The latencies of one operation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Latencies {
+    pub(super) op: Op,
+    /// Whether it counts toward throughput.
+    pub(super) is_headline: bool,
+    /// Pairs of a latency and the number of responses that had it.
+    pub(super) values: Vec<(u64, u64)>,
 }
 
 #[derive(Debug)]
@@ -256,7 +268,7 @@ impl Recorder {
     }
 
     fn close_second(&mut self, is_whole: bool) {
-        let mut values = Vec::new();
+        let mut latencies = Vec::new();
         for op in Op::ALL {
             let Some(record) = &mut self.ops[op as usize] else {
                 continue;
@@ -264,23 +276,20 @@ impl Recorder {
             if record.second.is_empty() {
                 continue;
             }
-            if self.headline.contains(&op) {
-                values.extend(
-                    record.second.iter_recorded().map(|step| (step.value_iterated_to(), step.count_at_value())),
-                );
-            }
+            let values = record.second.iter_recorded().map(|step| (step.value_iterated_to(), step.count_at_value()));
+            latencies.push(Latencies { op, is_headline: self.headline.contains(&op), values: values.collect() });
             record.total.add(&record.second).expect("both have the same bounds");
             record.second.reset();
         }
         if let Some(seconds) = &self.seconds {
-            let second = Second { number: self.second, is_whole, values, errors: self.faults.count() };
+            let second = Second { number: self.second, is_whole, latencies, errors: self.faults.count() };
             // Ignore the error if the progress display is gone. The totals do not depend on this report.
             let _ = seconds.send(second);
         }
     }
 
     /// Stops recording and returns the histograms by operation.
-    pub(super) fn finish(&mut self) -> BTreeMap<Op, Histogram<u64>> {
+    pub(super) fn finish(&mut self) -> ByOperation {
         self.close_second(false);
         self.seconds = None;
         let ops = std::mem::take(&mut self.ops);
@@ -295,7 +304,7 @@ mod tests {
     use super::*;
 
     fn slot(op: Op, since: u64) -> Slot {
-        Slot { since, key: 0, op }
+        Slot::new(op, 0, since)
     }
 
     #[test]
@@ -315,8 +324,9 @@ mod tests {
         let ops = recorder.finish();
         assert_eq!((ops[&Op::Get].len(), ops[&Op::Set].len()), (2, 1));
         assert_eq!(recorder.elapsed, SECOND + 500);
-        let seconds: Vec<_> = receiver.iter().map(|second| (second.number, second.values)).collect();
-        assert_eq!(seconds, [(0, vec![(500, 1)]), (1, vec![(500, 1)])]);
+        let seconds: Vec<_> = receiver.iter().map(|second| (second.number, second.latencies)).collect();
+        let of = |op| Latencies { op, is_headline: op == Op::Get, values: vec![(500, 1)] };
+        assert_eq!(seconds, [(0, vec![of(Op::Get), of(Op::Set)]), (1, vec![of(Op::Get)])]);
     }
 
     #[test]

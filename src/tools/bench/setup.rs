@@ -49,7 +49,7 @@ impl Work for Closing {
         }
         connection.step = u32::MAX;
         self.left -= 1;
-        connection.push_rare(OpCode::CLOSE_SESSION, Slot { since, key: 0, op: Op::Close }, |_| {});
+        connection.push_rare(OpCode::CLOSE_SESSION, Slot::new(Op::Close, 0, since), |_| {});
         true
     }
 
@@ -79,26 +79,18 @@ pub(super) struct Batch<'a> {
     op: Op,
     numbers: Numbers,
     is_done: bool,
-    /// The error codes that count as success. They mean that the znode already exists or is already deleted.
-    tolerated: &'static [ErrorCode],
     done: &'a AtomicU64,
 }
 
 impl<'a> Batch<'a> {
-    pub(super) fn new(
-        op: Op,
-        template: &'a Template,
-        numbers: Numbers,
-        tolerated: &'static [ErrorCode],
-        done: &'a AtomicU64,
-    ) -> Self {
-        Self { template, op, numbers, is_done: false, tolerated, done }
+    pub(super) fn new(op: Op, template: &'a Template, numbers: Numbers, done: &'a AtomicU64) -> Self {
+        Self { template, op, numbers, is_done: false, done }
     }
 }
 
 impl fmt::Debug for Batch<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Batch").field("op", &self.op).field("tolerated", &self.tolerated).finish_non_exhaustive()
+        f.debug_struct("Batch").field("op", &self.op).finish_non_exhaustive()
     }
 }
 
@@ -108,7 +100,7 @@ impl Work for Batch<'_> {
             self.is_done = true;
             return false;
         };
-        connection.push(self.template, &numbers, Slot { since, key: 0, op: self.op });
+        connection.push(self.template, &numbers, Slot::new(self.op, 0, since));
         true
     }
 
@@ -116,8 +108,8 @@ impl Work for Batch<'_> {
         Ok(())
     }
 
-    fn tolerates(&self, _: Op, error: i32) -> bool {
-        self.tolerated.contains(&ErrorCode(error))
+    fn tolerates(&self, op: Op, error: i32) -> bool {
+        ErrorCode(error) == if op == Op::Create { ErrorCode::NODE_EXISTS } else { ErrorCode::NO_NODE }
     }
 
     fn answered(&mut self, _: &mut Connection, _: Slot, _: u64, _: &mut Recorder) -> After {

@@ -1,156 +1,249 @@
-//! A workload that measures watch fan-out. Many connections watch the same znode, and one connection (the writer)
-//! changes its data.
+//! Watch fan-out. One connection, the writer, changes znodes that all other connections watch.
 //!
-//! The workload runs in rounds. A round begins when all watches are set. The writer sets the znode, and each watcher
+//! Each znode goes through rounds. A round begins when all its watches are set. The writer sets the znode, and each watcher
 //! receives the event and sets a new watch. Event latency is measured from the time the setData was sent. In a
 //! fixed-rate run it is measured from the time the setData was due.
 
+use std::collections::VecDeque;
+
 use zoo_core::wire::jute::Reader;
 use zoo_core::wire::op::OpCode;
-use zoo_core::wire::stat::Stat;
 use zoo_core::wire::watch_event::EventType;
 
+use super::checks::{self, Checked};
 use super::connection::{Connection, Slot};
+use super::digits::DIGITS;
 use super::op::Op;
 use super::record::Recorder;
-use super::requests::{Layout, read, set};
 use super::template::Template;
+use super::values::Values;
 use super::worker::{After, Work};
 
-/// The states of a watcher: it has no watch (`IDLE`), has requested one (`ASKED`), or its watch is set (`ARMED`).
-const IDLE: u32 = 0;
-const ASKED: u32 = 1;
-const ARMED: u32 = 2;
+/// One watcher's watch on one znode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Idle,
+    Asked,
+    /// It was set in this round of its znode.
+    Armed(u32),
+}
 
-/// The watch workload. The first connection writes the znode, and the other connections watch it.
 #[derive(Debug)]
-pub(super) struct Watch {
-    watchers: u32,
+struct Watcher {
+    states: Vec<State>,
+    /// The znodes whose state is idle.
+    idle: VecDeque<u32>,
+}
+
+/// The state of a znode's last write.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Write {
+    #[default]
+    Done,
+    InFlight,
+    /// It is sent again, without waiting for the watchers.
+    Failed,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Watched {
+    /// The number of writes so far.
+    round: u32,
     /// The watches that were set since the last write. An earlier watch does not count, because its event is still on
     /// the way, and another write would restart that event's clock.
     armed: u32,
-    /// The number of writes so far. A watcher's `counter` has the round in which it has set its watch.
-    round: u32,
-    /// Whether a write was sent that has not succeeded. If it is no longer in flight, it is sent again.
-    is_writing: bool,
+    write: Write,
+    /// When the last write was sent, or due.
+    written_at: Option<u64>,
+    is_queued: bool,
+}
+
+/// The first connection writes, and the others watch.
+#[derive(Debug)]
+pub(super) struct Watch {
+    znodes: Vec<Watched>,
+    watchers: Vec<Watcher>,
+    /// The znodes that have become ready for their next write. A lost watcher can undo that.
+    queue: VecDeque<u32>,
     get: Template,
     set: Template,
-    path: String,
-    /// The time at which the last setData request was sent. In a fixed-rate run, it is the time at which the request
-    /// was due. The latency of the resulting watch events is measured from this time.
-    set_since: Option<u64>,
+    values: Values,
+    /// The path of the znodes, without their number.
+    prefix: String,
 }
 
 impl Watch {
-    pub(super) fn new(watchers: u32, layout: &Layout) -> Self {
+    /// `key` is the template for the paths of the `znodes`.
+    pub(super) fn new(watchers: u32, znodes: u32, key: &str, values: &Values) -> Self {
+        let watcher = |_| Watcher { states: vec![State::Idle; znodes as usize], idle: (0..znodes).collect() };
         Self {
-            watchers,
-            armed: 0,
-            round: 0,
-            is_writing: false,
-            get: read(OpCode::GET_DATA, &layout.key(), true),
-            set: set(&layout.key(), &layout.pattern),
-            path: layout.key_of(0),
-            set_since: None,
+            znodes: vec![Watched::default(); znodes as usize],
+            watchers: (0..watchers).map(watcher).collect(),
+            queue: VecDeque::new(),
+            get: Template::read(OpCode::GET_DATA, key, true),
+            set: Template::set(key, values),
+            values: values.clone(),
+            prefix: key[..key.len() - DIGITS].to_owned(),
         }
+    }
+
+    fn is_ready(&self, key: u32) -> bool {
+        let znode = &self.znodes[key as usize];
+        znode.write == Write::Failed || znode.write == Write::Done && znode.armed as usize == self.watchers.len()
+    }
+
+    /// Returns whether the writer has got new work.
+    fn queue_if_ready(&mut self, key: u32) -> bool {
+        let is_new = self.is_ready(key) && !std::mem::replace(&mut self.znodes[key as usize].is_queued, true);
+        self.queue.extend(is_new.then_some(key));
+        is_new
+    }
+
+    fn write(&mut self, connection: &mut Connection, since: u64) -> bool {
+        while let Some(key) = self.queue.pop_front() {
+            let is_ready = self.is_ready(key);
+            let znode = &mut self.znodes[key as usize];
+            znode.is_queued = false;
+            if is_ready {
+                let round = znode.round.wrapping_add(1);
+                *znode = Watched { round, write: Write::InFlight, written_at: Some(since), ..Watched::default() };
+                connection.push(&self.set, &[key], Slot::new(Op::Set, key, since));
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Call this when a write is no longer in flight.
+    fn end_write(&mut self, key: u32) {
+        let write = &mut self.znodes[key as usize].write;
+        if *write == Write::InFlight {
+            *write = Write::Failed;
+        }
+        self.queue_if_ready(key);
+    }
+
+    /// Notes that a watch is gone, so that it is set again.
+    fn disarm(&mut self, watcher: usize, key: u32) {
+        let Watcher { states, idle } = &mut self.watchers[watcher];
+        let znode = &mut self.znodes[key as usize];
+        let before = std::mem::replace(&mut states[key as usize], State::Idle);
+        znode.armed -= u32::from(before == State::Armed(znode.round));
+        idle.extend((before != State::Idle).then_some(key));
     }
 }
 
+/// The index of a connection among the watchers, or `None` for the writer.
+const fn watcher_of(connection: &Connection) -> Option<usize> {
+    (connection.number as usize).checked_sub(1)
+}
+
 impl Work for Watch {
+    fn follows_up(&self, connection: &Connection) -> bool {
+        watcher_of(connection).is_some()
+    }
+
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool {
-        if connection.number == 0 {
-            if (self.armed < self.watchers && !self.is_writing) || connection.outstanding() > 0 {
-                return false;
-            }
-            connection.push(&self.set, &[0], Slot { since, key: 0, op: Op::Set });
-            self.set_since = Some(since);
-            self.armed = 0;
-            self.round = self.round.wrapping_add(1);
-            self.is_writing = true;
-            return true;
-        }
-        if connection.step != IDLE {
-            return false;
-        }
-        connection.step = ASKED;
-        connection.push(&self.get, &[0], Slot { since, key: 0, op: Op::Watch });
+        let Some(watcher) = watcher_of(connection) else { return self.write(connection, since) };
+        let Watcher { states, idle } = &mut self.watchers[watcher];
+        let Some(key) = idle.pop_front() else { return false };
+        states[key as usize] = State::Asked;
+        connection.push(&self.get, &[key], Slot::new(Op::Watch, key, since));
         true
     }
 
-    fn check(&mut self, _: &Connection, slot: Slot, _: i64, body: &[u8]) -> Result<(), &'static str> {
-        self.is_writing &= slot.op != Op::Set;
-        let is_right = match slot.op {
-            Op::Set => body.len() == Stat::LEN,
-            _ => body.len() >= Stat::LEN + 4,
-        };
-        if is_right { Ok(()) } else { Err("malformed response") }
+    fn check(&mut self, _: &Connection, slot: Slot, zxid: i64, body: &[u8]) -> Checked {
+        if slot.op == Op::Watch {
+            return checks::get(&self.values, slot.key, body);
+        }
+        self.znodes[slot.key as usize].write = Write::Done;
+        checks::set(&self.values, zxid, body)
     }
 
     fn answered(&mut self, connection: &mut Connection, slot: Slot, _: u64, _: &mut Recorder) -> After {
-        match slot.op {
-            Op::Watch => {
-                (connection.step, connection.counter) = (ARMED, self.round);
-                self.armed += 1;
-                if self.armed == self.watchers { After::First } else { After::Go }
-            }
-            _ => After::Go,
-        }
+        let Some(watcher) = watcher_of(connection) else {
+            self.end_write(slot.key);
+            return After::Go;
+        };
+        let znode = &mut self.znodes[slot.key as usize];
+        self.watchers[watcher].states[slot.key as usize] = State::Armed(znode.round);
+        znode.armed += 1;
+        if self.queue_if_ready(slot.key) { After::First } else { After::Go }
     }
 
-    fn event(
-        &mut self,
-        connection: &mut Connection,
-        body: &[u8],
-        now: u64,
-        record: &mut Recorder,
-    ) -> Result<(), &'static str> {
+    fn event(&mut self, connection: &mut Connection, body: &[u8], now: u64, record: &mut Recorder) -> Checked {
         let mut reader = Reader::new(body);
         let event = reader.i32().and_then(|kind| Ok((kind, reader.i32()?, reader.ustring()?)));
-        let Ok((kind, _, path)) = event else {
-            return Err("malformed watch event");
-        };
-        if connection.step != ARMED {
-            return Err("event for a watch that was not set");
-        }
-        if kind != EventType::NodeDataChanged as i32 || path != self.path {
-            return Err("watch event with wrong type or path");
-        }
-        let Some(since) = self.set_since else {
-            return Err("watch event before the first setData");
-        };
-        connection.step = IDLE;
-        self.armed -= u32::from(connection.counter == self.round);
-        record.answer(Slot { since, key: 0, op: Op::Event }, now);
+        let (kind, _, path) = event.map_err(|_| "malformed watch event")?;
+        let key = path.strip_prefix(&self.prefix).and_then(|number| number.parse::<u32>().ok());
+        let key = key.filter(|key| kind == EventType::NodeDataChanged as i32 && (*key as usize) < self.znodes.len());
+        let key = key.ok_or("watch event with wrong type or path")?;
+        let is_armed = |watcher: &usize| matches!(self.watchers[*watcher].states[key as usize], State::Armed(_));
+        let watcher = watcher_of(connection).filter(is_armed).ok_or("event for a watch that was not set")?;
+        let since = self.znodes[key as usize].written_at.ok_or("watch event before the first setData")?;
+        self.disarm(watcher, key);
+        record.answer(Slot::new(Op::Event, key, since), now);
         Ok(())
     }
 
     fn awaits_event(&self, connection: &Connection) -> bool {
-        connection.step == ARMED && connection.counter != self.round && !self.is_writing
+        let is_due = |(state, znode): (&State, &Watched)| {
+            matches!(state, State::Armed(round) if *round != znode.round) && znode.write == Write::Done
+        };
+        watcher_of(connection).is_some_and(|watcher| self.watchers[watcher].states.iter().zip(&self.znodes).any(is_due))
     }
 
     fn lost(&mut self, connection: &mut Connection) {
-        if connection.number != 0 {
-            self.armed -= u32::from(connection.step == ARMED && connection.counter == self.round);
-            connection.step = IDLE;
+        for key in 0..self.znodes.len() as u32 {
+            match watcher_of(connection) {
+                Some(watcher) => self.disarm(watcher, key),
+                None => self.end_write(key),
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::super::template::Pattern;
+    use zoo_core::wire::stat::Stat;
+
+    use super::super::template::PLACEHOLDERS;
     use super::*;
+
+    /// Answers the connection's oldest request.
+    fn answer(work: &mut Watch, connection: &mut Connection, xid: i32) {
+        let slot = connection.answer(xid).expect("a request was sent");
+        let mut body = vec![0; if slot.op == Op::Watch { 4 } else { 0 }];
+        Stat { version: 1, ..Stat::default() }.encode(&mut body);
+        assert_eq!(work.check(connection, slot, 1, &body), Ok(()));
+        work.answered(connection, slot, 0, &mut Recorder::silent());
+    }
 
     #[test]
     fn the_writer_waits_for_events_that_its_response_has_overtaken() {
-        let mut work = Watch::new(1, &Layout { root: "/r".into(), scratch: "/r/s".into(), pattern: Pattern::new(0) });
-        let (mut writer, mut watcher) = (Connection::new(0, 0, 2), Connection::new(1, 0, 2));
-        for (connection, len) in [(&mut watcher, Stat::LEN + 4), (&mut writer, Stat::LEN)] {
+        let mut work = Watch::new(1, 1, &format!("/{}", PLACEHOLDERS[0]), &Values::empty());
+        let mut writer = Connection::new(0, 0, 2);
+        let mut watcher = Connection::new(1, 0, 2);
+        for connection in [&mut watcher, &mut writer] {
             assert!(work.next(connection, 0));
-            let slot = connection.answer(1).expect("a request was sent");
-            assert_eq!(work.check(connection, slot, 1, &vec![0; len]), Ok(()));
-            work.answered(connection, slot, 0, &mut Recorder::silent());
+            answer(&mut work, connection, 1);
         }
         assert!(work.awaits_event(&watcher) && !work.next(&mut writer, 0));
+    }
+
+    #[test]
+    fn a_znode_is_written_only_while_all_its_watches_are_set() {
+        let mut work = Watch::new(1, 2, &format!("/{}", PLACEHOLDERS[0]), &Values::empty());
+        let mut writer = Connection::new(0, 0, 4);
+        let mut watcher = Connection::new(1, 0, 4);
+        for xid in [1, 2] {
+            assert!(work.next(&mut watcher, 0));
+            answer(&mut work, &mut watcher, xid);
+        }
+        assert!(work.next(&mut writer, 0));
+        work.lost(&mut watcher);
+        assert!(!work.next(&mut writer, 0), "the second znode has lost its watch");
+        work.lost(&mut writer);
+        assert!(work.next(&mut writer, 0) && !work.next(&mut writer, 0), "only the lost write is sent again");
     }
 }

@@ -58,6 +58,11 @@ pub(super) trait Work: Send {
         false
     }
 
+    /// Whether the connection's next request continues something that has begun. It then needs no turn in the schedule.
+    fn follows_up(&self, _connection: &Connection) -> bool {
+        false
+    }
+
     /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool;
 
@@ -118,22 +123,21 @@ pub(super) enum After {
 }
 
 /// The schedule of requests. Times are nanoseconds since the run began.
-#[derive(Debug)]
+#[derive(Clone, Copy, Debug)]
 pub(super) struct Plan<'a> {
     /// No requests are issued after this time.
     pub(super) until: u64,
     /// The fixed request rate. With `None`, each connection sends a new request as soon as a response arrives.
     pub(super) pace: Option<Pace>,
     /// Set by another thread to stop early.
-    pub(super) stop: &'a AtomicBool,
-    /// Whether a failed or lost connection aborts the run.
+    pub(super) stop: Option<&'a AtomicBool>,
+    /// Whether the run is aborted if a request is lost, or if every server has refused a connection.
     pub(super) strict: bool,
 }
 
 impl<'a> Plan<'a> {
-    /// A plan that runs until the work is done. A connection failure aborts the run, unless it is due to an
-    /// election and has cost no request.
-    pub(super) const fn strict(stop: &'a AtomicBool) -> Self {
+    /// A plan that runs until the work is done. It waits for an election, and goes round a server that is down.
+    pub(super) const fn strict(stop: Option<&'a AtomicBool>) -> Self {
         Self { until: u64::MAX, pace: None, stop, strict: true }
     }
 }
@@ -157,7 +161,8 @@ impl Pace {
     }
 
     fn due(&self, connection: u32, issued: u64) -> u64 {
-        self.start + ((u64::from(connection) + issued * self.connections) as f64 * self.interval_ns) as u64
+        let turn = u64::from(connection) + issued * self.connections;
+        self.start.saturating_add((turn as f64 * self.interval_ns) as u64)
     }
 }
 
@@ -240,6 +245,11 @@ impl Worker {
         })
     }
 
+    /// Sets the maximum number of outstanding requests of each connection.
+    pub(super) fn limit(&mut self, outstanding: u32) {
+        self.connections.iter_mut().for_each(|connection| connection.limit(outstanding as usize));
+    }
+
     /// Nanoseconds since the run began.
     pub(super) fn clock(&self) -> u64 {
         u64::try_from(self.base.elapsed().as_nanos()).unwrap_or(u64::MAX)
@@ -259,13 +269,15 @@ impl Worker {
         }
         for connection in &mut self.connections {
             (connection.owed, connection.issued) = (0, 0);
+            connection.failures = 0;
         }
         self.begin(work, plan, record, now)?;
         let mut due = Vec::new();
         let mut tick = now + TICK;
         let mut ending_since = None;
         loop {
-            self.issuing = now < plan.until && !work.is_done() && !plan.stop.load(Ordering::Relaxed);
+            self.issuing =
+                now < plan.until && !work.is_done() && !plan.stop.is_some_and(|stop| stop.load(Ordering::Relaxed));
             if !self.issuing {
                 let since = *ending_since.get_or_insert(now);
                 if !self.connections.iter().any(|each| is_busy(each, plan, self.churns) || work.awaits_event(each)) {
@@ -352,14 +364,15 @@ impl Worker {
         }
     }
 
-    /// Adds to `record` the requests that were due but never sent.
+    /// Adds to `record` the requests that were due by `end`, but never sent. They would have been answered after all others.
     fn count_never_sent(&mut self, pace: &Pace, end: u64, record: &mut Recorder) {
+        let now = self.clock();
         self.collect_due(pace, end.saturating_sub(1), &mut Vec::new());
         for connection in &mut self.connections {
             // A rate that is far too high leaves billions, so record them in groups.
             let group = connection.owed / 1000 + 1;
             for first in (0..connection.owed).step_by(group as usize) {
-                let waited = end.saturating_sub(pace.due(connection.number, connection.issued + first));
+                let waited = now.saturating_sub(pace.due(connection.number, connection.issued + first));
                 record.never_sent(waited, group.min(connection.owed - first));
             }
             connection.owed = 0;
@@ -416,7 +429,7 @@ impl Worker {
             }
             let mut has_added = false;
             while connection.has_space() {
-                match plan.pace.as_ref().filter(|pace| !self.churns && at < pace.paced(usize::MAX)) {
+                match plan.pace.as_ref().filter(|_| !self.churns && !work.follows_up(connection)) {
                     Some(pace) => {
                         if connection.owed == 0 || !self.issuing {
                             break;
@@ -570,6 +583,7 @@ impl Worker {
             };
             if was_opening && connection.is_open() {
                 self.opening -= 1;
+                connection.failures = 0;
                 (self.open_at, self.refused_since) = (now, None);
             }
             match end? {
@@ -642,7 +656,13 @@ impl Worker {
         let why = format!("{address}: {error}{advice}");
         record.refused(&why);
         self.disconnect(at);
-        if plan.strict { Err(format!("cannot connect to {why}")) } else { Ok(()) }
+        if plan.strict && self.count_failure(at) { Err(format!("cannot connect to {why}")) } else { Ok(()) }
+    }
+
+    /// Returns whether every server has now failed this connection.
+    fn count_failure(&mut self, at: usize) -> bool {
+        self.connections[at].failures += 1;
+        self.connections[at].failures >= self.hosts.len()
     }
 
     /// Handles an unexpected connection loss.
@@ -677,7 +697,8 @@ impl Worker {
         let why = format!("{address}: {lost}{advice}");
         let requests = self.disconnect(at);
         record.lost(&why, requests);
-        if plan.strict { Err(format!("lost connection to {why}")) } else { Ok(()) }
+        let aborts = plan.strict && (has_requests || self.count_failure(at));
+        if aborts { Err(format!("lost connection to {why}")) } else { Ok(()) }
     }
 
     /// Asks the server that has closed this connection what it is.
@@ -750,18 +771,21 @@ impl Worker {
                 State::Down { .. } => {}
             }
         }
-        if now.saturating_sub(self.open_at) > STALL_TIMEOUT {
+        // At a low rate, no short session is due for long.
+        let may_rest = self.churns && plan.pace.is_some();
+        if now.saturating_sub(self.open_at) > STALL_TIMEOUT && !may_rest {
             return Err("no server has opened a session for 30 s".to_owned());
         }
         Ok(())
     }
 
     /// Closes the connections that are still waiting, and counts their requests as unanswered.
-    pub(super) fn abort_waiting(&mut self, work: &dyn Work, record: &mut Recorder) {
+    pub(super) fn abort_waiting(&mut self, work: &mut dyn Work, record: &mut Recorder) {
         for connection in &mut self.connections {
             let was_opening = matches!(connection.state, State::Connecting | State::Opening);
             if connection.outstanding() > 0 || was_opening || work.awaits_event(connection) {
                 self.opening -= usize::from(was_opening);
+                work.lost(connection);
                 record.faults.unanswered += connection.drop_stream(0).max(1);
             }
         }
@@ -819,7 +843,7 @@ impl ReadContext<'_> {
             return Ok(());
         }
         if self.work.churns() && self.connection.is_open() {
-            let slot = Slot { since: self.connection.open_since, key: 0, op: Op::Connect };
+            let slot = Slot::new(Op::Connect, 0, self.connection.open_since);
             self.record.answer(slot, self.now);
         }
         Ok(())

@@ -4,7 +4,7 @@ use clap::error::{ContextKind, ContextValue};
 use clap::{Arg, Command};
 
 /// The options below a heading that `-h` shows. All others below a heading are only in `--help`.
-const COMMON: [&str; 7] = ["connections", "outstanding", "rate", "duration", "data", "keys", "json"];
+const COMMON: [&str; 9] = ["load", "connections", "outstanding", "rate", "goal", "duration", "data", "keys", "json"];
 
 const GROUPS: [(&str, &[&str]); 5] = [
     ("Serve", &["run", "dev", "transfer", "certs", "import", "export"]),

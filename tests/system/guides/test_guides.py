@@ -45,7 +45,7 @@ def translate(line):
     command = command.replace("cargo run --release --", "zoo-server")
     assert not command.startswith("cargo "), "add this command to SKIPPED"
     if "--duration" not in command:
-        command = re.sub(r"zoo-server bench (?!report)\w+", r"\g<0> --duration 200ms --warm-up 0s", command)
+        command = re.sub(r"zoo-server bench (?!report|compare|model|kafka --print-load)(\w+|--load \S+)", r"\g<0> --duration 200ms --warm-up 0s", command)
     if comment.startswith("prints: "):
         expected = shlex.quote(comment.removeprefix("prints: "))
         return f'output=$({command})\ngrep -qwF -- {expected} <<<"$output"'

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import socket
 import subprocess
 import threading
@@ -12,9 +13,12 @@ from contextlib import suppress
 import pytest
 
 from tests.system.lib.bench import bench, writes
+from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import Op
 from tests.system.lib.maven import class_path
+from tests.system.lib.servers import spawn_child, zoo_binary
+from tests.system.lib.wait import wait_for
 
 pytestmark = pytest.mark.system
 
@@ -22,29 +26,42 @@ LONE = ["--connections", "1", "--outstanding", "1", "--keys", "1", "--warm-up", 
 
 
 @pytest.fixture
-def slow_writes(server, cleanup):
-    """Returns the address of a proxy that delays each setData by so many seconds."""
+def proxy(server, cleanup):
+    """Returns the address of a proxy that passes each piece of the requests through `send(sink, data)`."""
 
-    def copy(source, sink, seconds):
+    def copy(source, sink, send):
         with suppress(OSError):
             while data := source.recv(1 << 16):
-                if int.from_bytes(data[8:12]) == Op.SET_DATA:
-                    time.sleep(seconds)
-                sink.sendall(data)
+                send(sink, data)
             sink.shutdown(socket.SHUT_WR)
 
-    def accept(listener, seconds):
+    def accept(listener, send):
         with suppress(OSError):
             while near := cleanup.enter_context(listener.accept()[0]):
                 far = cleanup.enter_context(socket.create_connection((server.host, server.port)))
-                for ends in (near, far, seconds), (far, near, 0):
+                for ends in (near, far, send), (far, near, socket.socket.sendall):
                     threading.Thread(target=copy, args=ends, daemon=True).start()
 
-    def start(seconds):
+    def start(send):
         listener = cleanup.enter_context(socket.create_server((server.host, 0)))
         cleanup.callback(listener.shutdown, socket.SHUT_RDWR)
-        threading.Thread(target=accept, args=(listener, seconds), daemon=True).start()
+        threading.Thread(target=accept, args=(listener, send), daemon=True).start()
         return f"{server.host}:{listener.getsockname()[1]}"
+
+    return start
+
+
+@pytest.fixture
+def slow_writes(proxy):
+    """Returns the address of a proxy that delays each setData by so many seconds, and all that follows it."""
+
+    def start(seconds):
+        def send(sink, data):
+            if int.from_bytes(data[8:12]) == Op.SET_DATA:
+                time.sleep(seconds)
+            sink.sendall(data)
+
+        return proxy(send)
 
     return start
 
@@ -69,6 +86,46 @@ def test_only_answered_requests_count(server, slow_writes, tmp_path):
 def test_a_stall_beyond_the_end_shows(slow_writes, tmp_path, words):
     _, run = measure(tmp_path, slow_writes(2.5), *words, "--duration", "2s")
     assert run["operations"] == 1 and run["seconds"] >= 2.5 and run["latency_us"]["max"] >= 2.5e6
+
+
+def test_a_distant_server_that_answers_everything_sustains_its_rate(proxy):
+    def send(sink, data):
+        # The writes are a second apart, so they stay in order.
+        if int.from_bytes(data[8:12]) == Op.SET_DATA:
+            threading.Timer(4, sink.sendall, [data]).start()
+        else:
+            sink.sendall(data)
+
+    words = ["set", "--rate", "1", "--duration", "3s", "--warm-up", "0", "--connections", "3", "--keys", "1", "--json"]
+    run = json.loads(zoo_server("bench", *words, "--server", proxy(send)).stdout)
+    assert run["seconds"] >= 6 and (run["operations"], run["sustained"]) == (3, True), run
+
+
+def test_unsent_requests_do_not_improve_the_percentiles(slow_writes, tmp_path):
+    _, run = measure(tmp_path, slow_writes(2), "set", "--rate", "50k", "--duration", "1s")
+    assert run["unsent"] > 40_000 and run["latency_us"]["p99"] >= 0.98 * run["by_operation"]["set"]["p99"]
+
+
+def test_an_interrupted_sweep_fails_and_keeps_its_results(server):
+    words = ["bench", "set", "--server", server.address, "--rate", "200,400", "--duration", "1h", "--warm-up", "0", "--json"]
+    with spawn_child([zoo_binary(), *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as load:
+        wait_for("the load writes", lambda: writes(server) > 10)
+        load.send_signal(signal.SIGINT)
+        result, said = load.communicate(timeout=60)
+    assert load.returncode == 1 and "interrupted" in said and [run["sustained"] for run in json.loads(result)] == [False]
+    assert not Client(server).exists("/bench")
+
+
+def test_stages_leave_out_what_came_before_the_measurement(server):
+    bench([server], "set", "--duration", "500ms", "--warm-up", "0")
+    run = bench([server], "delete", "--keys", 100, "--duration", "300ms", "--warm-up", "100ms", "--server-stages")
+    assert run["server_stages"][server.address]["run"]["queue"]["cnt"] == run["operations"]
+
+
+def test_an_interval_log_has_a_tag_for_each_operation(server, tmp_path):
+    bench([server], "mix", "--write-percent", 50, "--duration", "500ms", "--warm-up", "0", "--hlog", tmp_path / "a.hlog")
+    lines = [line for line in (tmp_path / "a.hlog").read_text().splitlines() if "HISTF" in line]
+    assert {line.split(",")[0] if line.startswith("Tag=") else None for line in lines} == {None, "Tag=get", "Tag=set"}
 
 
 def test_a_sweep_names_the_highest_sustained_rate(server, tmp_path):

@@ -25,7 +25,7 @@ def test_every_example_works(start_server, tmp_path):
     assert len(examples) >= 11, examples
     for example in [*examples, "bench watch"]:
         line, _, file = example.partition(" > ")
-        more = [] if "report" in line or "--prepare-only" in line else ["--duration", "2s", "--warm-up", "0"]
+        more = [] if re.search("report|--prepare-only|--print-load", line) else ["--duration", "2s", "--warm-up", "0"]
         done = zoo_server(*line.split(), *more, cwd=tmp_path, env=os.environ | {"ZOO_CONNECT": server.address})
         assert done.returncode == 0, done
         if file:

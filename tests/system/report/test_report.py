@@ -209,3 +209,26 @@ def test_report_plots_latency_against_throughput(server, tmp_path):
     assert {"get: the highest sustained rate is 3,000 /s.", environment["machine"], environment["servers"][0]["version"]} <= set(
         shown.cells
     )
+
+
+@pytest.mark.chromium
+@pytest.mark.system
+def test_report_begins_with_its_verdict_and_compares_equal_rates(server, tmp_path):
+    words = ["get", "--server", server.address, "--keys", "5", "--rate", "100,1k", "--duration", "200ms", "--warm-up", "0"]
+    runs = json.loads(bench(*words, "--rounds", "2", "--json"))
+    # The figures must not depend on this machine.
+    for name, p50, p99 in ("old", 100, 4000), (NAME, 300, 1000):
+        for run in runs:
+            run |= {"name": name, "sustained": True, "latency_us": run["latency_us"] | {"p50": p50, "p99": p99, "p999": 5000}}
+        (tmp_path / f"{p99}.json").write_text(json.dumps(runs))
+    page = tmp_path / "report.html"
+    bench("report", tmp_path / "4000.json", tmp_path / "1000.json", "-o", page)
+    dom, said = browse(page, tmp_path, "--enable-logging=stderr", "--dump-dom")
+    shown = Page()
+    shown.feed(dom.partition("<main>")[2])
+    assert "CONSOLE" not in said and shown.bold == 0, said
+    texts = [cell for cell in shown.cells if cell.strip()]
+    assert texts[2].startswith(f"Of 2 comparisons with old, {NAME} is faster in 2. "), texts[:5]
+    assert re.findall(r">([\d.]+ × [a-z]+)<", dom) == ["3.0 × worse", "4.0 × better", "1.00 × better"] * 2
+    colours = set(re.findall(r'stroke="(var\(--c\d\))"[^>]* data-run="(old|ours)', dom))
+    assert colours == {("var(--c0)", "old"), ("var(--c1)", "ours")}

@@ -82,7 +82,7 @@ def test_another_user_of_the_group_takes_the_volume_over(start_server, temp_fold
     assert os.stat(f"/proc/{server.pid}").st_uid == 4001 and Client(server).get("/a").data == SECRET
     store_secret(server, "/b")
     Client(server).create("/last")
-    written_at = Client(server).get("/last").stat.ctime // 1000
+    written_at = Client(server).get("/last").stat["ctime"] // 1000
     server.stop()
     assert max(int(path.stat().st_mtime) for path in folder.glob("data/zoo-1/log.0*")) > written_at, "a mirror would miss the last write"
     assert set(readers(folder).values()) == {0o040} and "WARN storage" not in server.log()

@@ -1,71 +1,85 @@
 //! Writes a self-contained HTML report that compares several benchmark runs.
 
+mod verdict;
+
 use std::fs;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::args::ReportArgs;
-use super::outcome::FORMAT;
-use super::runner::Failure;
-use crate::common::json;
-use crate::text_file::{self, Charset};
+use super::args::{ReportArgs, TOLERANCE_PERCENT};
+use super::failure::Failure;
+use super::results::{Comparison, Pace, Pair, Rounds, Saved, gain_text, grouped_by, server_names};
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
 const SCRIPT: &str = include_str!("page.js");
 
-/// The fields that the report requires in a result file.
-const FIELDS: [&str; 12] = [
-    "name",
-    "workload",
-    "options",
-    "servers",
-    "started",
-    "seconds",
-    "operations",
-    "per_second",
-    "errors",
-    "latency_us",
-    "percentiles",
-    "timeline",
-];
-
 /// Reads the result files of the runs and writes the HTML report.
 pub(super) fn run(args: &ReportArgs) -> Result<bool, Failure> {
     let mut runs = Vec::new();
-    for (number, file) in args.runs.iter().enumerate() {
-        let bad = |words: String| Failure::Usage(format!("{}: {words}", file.display()));
-        let text = text_file::read(file, Charset::Utf8).map_err(|error| bad(error.to_string()))?;
-        let found = match json::parse(&text).map_err(bad)? {
-            Value::Array(sweep) if !sweep.is_empty() => sweep,
-            run => vec![run],
-        };
-        for run in found {
-            let mut run = checked(run).map_err(bad)?;
-            // The page draws one curve for the rates of each file.
-            run["file"] = number.into();
-            runs.push(run);
-        }
+    for (index, file) in args.runs.iter().enumerate() {
+        runs.extend(Saved::read(file, index)?);
     }
-    fs::write(&args.output, page(&args.title, runs))
+    fs::write(&args.output, page(&args.title, &runs))
         .map_err(|error| Failure::Run(format!("cannot write {}: {error}", args.output.display())))?;
     Ok(true)
 }
 
-/// Checks the format and the required fields of a result file.
-fn checked(run: Value) -> Result<Value, String> {
-    if run["format"] != FORMAT {
-        return Err(format!("not a result file from --json (format is {}, expected \"{FORMAT}\")", run["format"]));
-    }
-    match FIELDS.iter().find(|field| run[**field].is_null()) {
-        Some(field) => Err(format!("missing field {field}")),
-        None => Ok(run),
-    }
+/// Divides the runs by their servers. One address counts as several if it has run the same thing under several names, as
+/// before and after a change.
+fn by_server(runs: &[Saved]) -> Vec<Vec<&Saved>> {
+    let has_rivals = |runs: &[&Saved]| {
+        Rounds::all(runs).iter().any(|rounds| rounds.runs.iter().any(|run| run.name != rounds.runs[0].name))
+    };
+    let addresses = grouped_by(runs, |run| (run.hosts(), run.version().to_owned()));
+    let split = |runs: Vec<_>| if has_rivals(&runs) { grouped_by(runs, |run| run.name.clone()) } else { vec![runs] };
+    addresses.into_iter().flat_map(split).collect()
 }
 
-fn page(title: &str, runs: Vec<Value>) -> String {
+/// One server's runs for the page. The plots feature only one run of each setting, because rounds and searches make dozens.
+fn runs_json(server: usize, runs: &[&Saved], all: &[Saved]) -> Vec<Value> {
+    let position = |is_alike: &dyn Fn(&Saved) -> bool| all.iter().position(is_alike);
+    let mut shown = Vec::new();
+    for rounds in Rounds::all(runs) {
+        let featured = rounds.results().into_iter().flatten().next().unwrap_or(rounds.runs[0]);
+        let setting = featured.setting();
+        let setting_index = position(&|other| other.setting() == setting);
+        let load_index = position(&|other| other.setting().load == setting.load);
+        shown.extend(rounds.runs.iter().map(|&run| {
+            let mut json = run.json.clone();
+            json["server"] = server.into();
+            json["featured"] = std::ptr::eq(run, featured).into();
+            // The runs of a search have different rates, and so no best one.
+            json["setting"] = setting_index.filter(|_| !matches!(setting.pace, Pace::Search(_))).into();
+            json["curve"] = format!("{server} {} {} {load_index:?}", run.file, run.round).into();
+            json
+        }));
+    }
+    shown
+}
+
+fn pair_json(pair: &Pair) -> Value {
+    let [load, first, second, _, noise, verdict] = pair.cells();
+    let gains = pair.gains().map(|gain| json!({ "text": gain_text(gain), "factor": gain }));
+    json!({ "load": load, "figures": [first, second], "gains": gains, "noise": noise, "verdict": verdict })
+}
+
+fn page(title: &str, runs: &[Saved]) -> String {
+    let servers = by_server(runs);
+    let names = server_names(&Vec::from_iter(servers.iter().map(Vec::as_slice)));
+    let compare = |other: usize| Comparison {
+        servers: [names[0].clone(), names[other].clone()],
+        ..Comparison::new(&servers[0], &servers[other], TOLERANCE_PERCENT)
+    };
+    let comparisons: Vec<_> = (1..servers.len()).map(compare).collect();
+    let verdict = verdict::sentences(&servers, &comparisons).join(" ");
+    let data = json!({
+        "servers": names,
+        "runs": Vec::from_iter(servers.iter().enumerate().flat_map(|(server, own)| runs_json(server, own, runs))),
+        "pairs": Vec::from_iter(comparisons.iter().map(|comparison| Value::from_iter(comparison.pairs.iter().map(pair_json)))),
+    });
     // Escape every "<", because "</" or "<!--" in the data could end the script element or change how it is parsed.
-    let data = Value::Array(runs).to_string().replace('<', "\\u003c");
+    let data = data.to_string().replace('<', "\\u003c");
     // Replace all placeholders in one pass over the template. The inserted data may itself contain text such as
     // "@SCRIPT@", which a second pass would replace by mistake.
     let mut page = String::new();
@@ -75,6 +89,7 @@ fn page(title: &str, runs: Vec<Value>) -> String {
         let (name, after) = after.split_once('@').expect("every placeholder has a closing at sign");
         match name {
             "TITLE" => page.push_str(&escaped(title)),
+            "VERDICT" => page.push_str(&escaped(&verdict)),
             "STYLE" => page.push_str(STYLE),
             "SCRIPT" => page.push_str(SCRIPT),
             "DATA" => page.push_str(&data),
@@ -91,31 +106,25 @@ fn escaped(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
-
     use super::*;
+    use crate::bench::results::sample;
 
-    fn a_run(name: &str) -> Value {
-        let mut run = json!({ "format": FORMAT });
-        for field in FIELDS {
-            run[field] = json!(0);
-        }
-        run["name"] = json!(name);
-        run
+    fn a_run(name: &str) -> Saved {
+        sample(json!({ "name": name }))
     }
 
     #[test]
     fn titles_and_run_names_are_escaped() {
-        let page = page("a < b & c", vec![a_run("</script><script>alert(1)</script> @SCRIPT@")]);
+        let page = page("a < b & c", &[a_run("</script><script>alert(1)</script> @SCRIPT@")]);
         assert!(page.contains("<title>a &lt; b &amp; c</title>"));
         assert_eq!(page.matches("</script>").count(), 2, "only the template's own script tags");
         assert!(page.contains("\\u003c/script>\\u003cscript>alert(1)"));
-        assert_eq!(page.matches("@SCRIPT@").count(), 1, "a placeholder in the data is not expanded");
+        assert_eq!(page.matches("use strict").count(), 1, "a placeholder in the data is not expanded");
     }
 
     #[test]
     fn report_loads_no_external_resources() {
-        let page = page("t", vec![a_run("a")]);
+        let page = page("t", &[a_run("a")]);
         for word in ["http:", "https:", "src=", "@import", "url(", "fetch(", "XMLHttpRequest"] {
             assert!(!page.contains(word), "{word}");
         }
@@ -123,12 +132,10 @@ mod tests {
     }
 
     #[test]
-    fn only_valid_result_files_are_accepted() {
-        assert!(checked(a_run("a")).is_ok());
-        assert!(checked(json!({})).unwrap_err().contains("not a result file"));
-        assert!(checked(json!([1])).unwrap_err().contains("not a result file"));
-        let mut run = a_run("a");
-        run["percentiles"] = Value::Null;
-        assert_eq!(checked(run).unwrap_err(), "missing field percentiles");
+    fn an_address_is_one_server_unless_it_competes_with_itself() {
+        let sizes = |runs: &[Saved]| Vec::from_iter(by_server(runs).iter().map(Vec::len));
+        let writes = || sample(json!({ "name": "writes", "load.connections": 9 }));
+        assert_eq!(sizes(&[a_run("reads"), writes(), sample(json!({ "options.hosts": "b:1" }))]), [2, 1]);
+        assert_eq!(sizes(&[a_run("before"), a_run("after"), a_run("before")]), [2, 1]);
     }
 }

@@ -1,13 +1,16 @@
 "use strict";
 (() => {
-  const runs = JSON.parse(document.getElementById("data").textContent);
+  const { runs, servers, pairs } = JSON.parse(document.getElementById("data").textContent);
   const DASHES = ["", "7 4", "2 4", "10 4 2 4"];
   const COLOURS = 8;
-  const shown = runs.map(() => true);
+  const shown = runs.map((run) => run.featured);
   const settings = { scale: "log", moment: "p99", percentile: "p99" };
 
-  const colour = (i) => `var(--c${i % COLOURS})`;
-  const dash = (i) => DASHES[Math.floor(i / COLOURS) % DASHES.length];
+  const featured = runs.map((_, i) => i).filter((i) => runs[i].featured);
+  // A server has one colour, and its runs differ in their dashes.
+  const serverColour = (server) => `var(--c${server % COLOURS})`;
+  const colour = (i) => serverColour(runs[i].server);
+  const dash = (i) => DASHES[featured.filter((other) => other < i && runs[other].server === runs[i].server).length % DASHES.length];
   const grouped = (n) => Math.round(n).toString().replace(/\B(?=(\d{3})+(?!\d))/g, ",");
   const short = (n) => {
     for (const [size, unit] of [[1e9, "G"], [1e6, "M"], [1e3, "k"]]) {
@@ -40,14 +43,17 @@
     node.append(...children);
     return node;
   };
-  const swatch = (i) => el("span", { class: "swatch", style: `background:${colour(i)}` });
+  const serverSwatch = (server) => el("span", { class: "swatch", style: `background:${serverColour(server)}` });
+  const swatch = (i) => serverSwatch(runs[i].server);
   const row = (cell, ...cells) => el("tr", {}, ...cells.map((content) =>
     content instanceof Node ? content : el(cell, {}, String(content))));
 
-  // A file with several rates is a sweep. It has the color of its first run.
-  const files = [...new Set(runs.map((run) => run.file))].map((file) => runs.filter((run) => run.file === file))
-    .map((steps) => ({ run: runs.indexOf(steps[0]), name: steps[0].name, steps }));
-  const sweeps = files.filter(({ steps }) => steps.length > 1);
+  // The rates of one round and load make a curve.
+  const curves = [...Map.groupBy(runs.filter((run) => run.options.rate), (run) => run.curve).values()];
+  const sweeps = curves.filter((steps) => steps.length > 1).map((steps) => ({ run: runs.indexOf(steps[0]), steps }));
+  const hasRounds = runs.some((run) => run.round);
+  for (const run of runs) if (servers.length > 1 && run.name === run.workload) run.name = `${servers[run.server]}: ${run.name}`;
+  for (const sweep of sweeps) sweep.name = sweep.steps[0].name + (hasRounds ? `, round ${sweep.steps[0].round + 1}` : "");
   for (const step of sweeps.flatMap(({ steps }) => steps)) step.name += ` at ${short(step.options.rate)}/s`;
 
   // ---- tables
@@ -55,19 +61,31 @@
   const isGood = (run) => run.operations > 0 && !faults(run) && run.sustained !== false;
   const load = (run) => `${run.options.connections} × ${run.options.outstanding}`;
 
+  function pairsTables() {
+    pairs.forEach((rows, index) => {
+      if (!rows.length) return;
+      const server = (number) => el("th", {}, serverSwatch(number), servers[number]);
+      const gain = ({ text, factor }) => el("td", { class: factor > 1.05 ? "better" : factor && factor < 1 / 1.05 ? "worse" : "" }, text);
+      const table = el("table", {}, row("th", "load", server(0), server(index + 1), "its throughput", "p50", "p99", "p99.9", "noise", "verdict"),
+        ...rows.map((pair) => row("td", pair.load, ...pair.figures, ...pair.gains.map(gain), pair.noise, el("td", { class: "best" }, pair.verdict))));
+      document.getElementById("pairs").append(el("div", { class: "wide" }, table));
+      document.getElementById("comparison").hidden = false;
+    });
+  }
+
   function runsTable() {
     const table = document.getElementById("runs-table");
-    table.append(row("th", "run", "workload", "conn. × outst.", "rate", "per second", "vs. first", "p50", "p90", "p99", "p99.9",
+    const round = (text) => (hasRounds ? [text] : []);
+    table.append(row("th", "run", ...round("round"), "workload", "values", "conn. × outst.", "rate", "per second", "p50", "p90", "p99", "p99.9",
       "p99.99", "max", "errors"));
-    // Highlight the best value only if all runs have the same workload and the same rate.
-    const alike = runs.length > 1 && new Set(runs.map((run) => `${run.workload} ${run.options.rate}`)).size === 1;
-    const best = (value, least) => {
-      const values = runs.filter(isGood).map(value);
-      const found = least ? Math.min(...values) : Math.max(...values);
-      return (i) => alike && isGood(runs[i]) && value(runs[i]) === found;
+    // Highlight the best value among runs of several servers that have the same load and the same rate.
+    const best = (value, choose) => (i) => {
+      const alike = runs.filter((run) => run.setting !== null && run.setting === runs[i].setting);
+      const hasRival = alike.some((run) => run.server !== runs[i].server);
+      return hasRival && isGood(runs[i]) && value(runs[i]) === choose(...alike.filter(isGood).map(value));
     };
-    const bests = { per_second: best((run) => run.per_second, false) };
-    for (const key of ["p50", "p90", "p99", "p999", "p9999", "max"]) bests[key] = best((run) => run.latency_us[key], true);
+    const bests = { per_second: (i) => !runs[i].options.rate && best((run) => run.per_second, Math.max)(i) };
+    for (const key of ["p50", "p90", "p99", "p999", "p9999", "max"]) bests[key] = best((run) => run.latency_us[key], Math.min);
     runs.forEach((run, i) => {
       const figure = (key, text) => el("td", bests[key](i) ? { class: "best" } : {}, text);
       const bad = faults(run);
@@ -76,14 +94,13 @@
       if (run.unsent) words.push(`never sent: ${grouped(run.unsent)}`);
       table.append(row("td",
         el("td", { class: "name", title: `${run.name} · ${run.servers.join(", ")}` }, swatch(i), run.name),
-        run.workload, load(run), run.options.rate ? short(run.options.rate) + "/s" : "closed loop",
+        ...round((run.round ?? 0) + 1), run.workload, run.options.values ?? "letters", load(run), run.options.rate ? short(run.options.rate) + "/s" : "closed loop",
         figure("per_second", grouped(run.per_second)),
-        i === 0 || run.workload !== runs[0].workload || !runs[0].operations ? "–"
-          : (run.per_second / runs[0].per_second).toFixed(2) + " ×",
         ...["p50", "p90", "p99", "p999", "p9999", "max"].map((key) => figure(key, run.operations ? time(run.latency_us[key]) : "–")),
-        el("td", { class: isGood(run) ? "" : "bad", title: words.join("\n") },
-          bad ? grouped(bad) : run.sustained === false ? "not sustained" : "0")));
-      if (run.warnings?.length) document.getElementById("warnings").append(el("li", {}, `${run.name}: ${run.warnings.join(" ")}`));
+        el("td", { class: isGood(run) && run.goal?.met !== false ? "" : "bad", title: words.join("\n") },
+          bad ? grouped(bad) : run.sustained === false ? "not sustained" : run.goal?.met === false ? "goal missed" : "0")));
+      // A search must overload the server, so its warnings say nothing.
+      if (run.warnings?.length && (run.featured || !run.goal?.searched)) document.getElementById("warnings").append(el("li", {}, `${run.name}: ${run.warnings.join(" ")}`));
     });
   }
 
@@ -93,6 +110,7 @@
     document.getElementById("operations").hidden = false;
     table.append(row("th", "run", "operation", "count", "mean", "p50", "p90", "p99", "p99.9", "p99.99", "max"));
     runs.forEach((run, i) => {
+      if (!run.featured) return;
       for (const [name, fields] of Object.entries(run.by_operation)) {
         table.append(row("td", el("td", { class: "name" }, swatch(i), run.name), name, grouped(fields.operations),
           ...["mean", "p50", "p90", "p99", "p999", "p9999", "max"].map((key) => time(fields[key]))));
@@ -104,16 +122,15 @@
     const table = document.getElementById("stages-table");
     runs.forEach((run, i) => {
       for (const [server, stages] of Object.entries(run.server_stages || {})) {
-        for (const [stage, after] of Object.entries(stages.after || {})) {
-          if (typeof after !== "object") continue;
-          if (!table.hasChildNodes()) {
-            table.append(row("th", "run", "server", "stage", "in the run", "mean", "p50", "p99", "p99.9", "max"));
-          }
-          const before = (stages.before && stages.before[stage]) || { cnt: 0, avg: 0 };
-          const count = (after.cnt || 0) - (before.cnt || 0);
-          const sum = (after.avg || 0) * (after.cnt || 0) - (before.avg || 0) * (before.cnt || 0);
+        // An older result has the totals from before the warm-up, and from after the run.
+        for (const [stage, after] of Object.entries(stages.run ?? stages.after ?? {})) {
+          if (typeof after !== "object" || !run.featured) continue;
+          if (!table.hasChildNodes()) table.append(row("th", "run", "server", "stage", "samples", "mean"));
+          const before = stages.before?.[stage] ?? { cnt: 0, avg: 0 };
+          const count = after.cnt - before.cnt;
+          const sum = after.avg * after.cnt - before.avg * before.cnt;
           table.append(row("td", el("td", { class: "name" }, swatch(i), run.name), server, stage, grouped(count),
-            count > 0 ? time(sum / count) : "–", ...["p50", "p99", "p999", "max"].map((key) => time(after[key] || 0))));
+            count > 0 ? time(sum / count) : "–"));
         }
       }
     });
@@ -122,8 +139,10 @@
 
   function environmentTable() {
     const table = document.getElementById("environment-table");
-    table.append(row("th", "run", "process", "version", "machine"));
-    for (const { run, name, steps: [{ environment }] } of files) {
+    table.append(row("th", "server", "process", "version", "machine"));
+    for (const [server, name] of servers.entries()) {
+      const run = runs.findIndex((one) => one.server === server);
+      const { environment } = runs[run];
       if (!environment) continue;
       const add = (...cells) => table.append(row("td", el("td", { class: "name" }, swatch(run), name), ...cells));
       for (const { address, mode, version, machine } of environment.servers) {
@@ -136,8 +155,12 @@
   function sustainedRates() {
     document.getElementById("rates").hidden = !sweeps.length;
     for (const { run, name, steps } of sweeps) {
-      const rates = steps.filter((step) => step.sustained).map((step) => step.options.rate);
-      const verdict = rates.length ? `the highest sustained rate is ${Math.max(...rates).toLocaleString("en-US")} /s` : "no rate was sustained";
+      const goal = steps[0].goal?.text;
+      const rates = steps.filter((step) => (goal ? step.goal.met : step.sustained)).map((step) => step.options.rate);
+      const highest = Math.max(...rates).toLocaleString("en-US");
+      const verdicts = goal ? [`no rate meets ${goal}`, `the highest rate that meets ${goal} is ${highest} /s`]
+        : ["no rate was sustained", `the highest sustained rate is ${highest} /s`];
+      const verdict = verdicts[Math.sign(rates.length)];
       const advice = rates.length === steps.length ? " Try higher rates to find the limit." : "";
       document.getElementById("sustained").append(el("div", {}, swatch(run), `${name}: ${verdict}.${advice}`));
     }
@@ -153,11 +176,12 @@
       "load generator CPU (cores)": (run) => (run.generator_cores || 0).toFixed(2),
       "load generator's send delay (p99, part of the latency)": (run) => run.lateness_us && time(run.lateness_us.p99),
     };
-    table.append(row("th", "", ...runs.map((run, i) => el("th", {}, swatch(i), run.name))));
-    for (const [name, value] of Object.entries(about)) table.append(row("td", name, ...runs.map((run) => text(value(run)))));
-    const names = [...new Set(runs.flatMap((run) => Object.keys(run.options)))].sort();
+    const columns = featured.map((i) => runs[i]);
+    table.append(row("th", "", ...featured.map((i) => el("th", {}, swatch(i), runs[i].name))));
+    for (const [name, value] of Object.entries(about)) table.append(row("td", name, ...columns.map((run) => text(value(run)))));
+    const names = [...new Set(columns.flatMap((run) => Object.keys(run.options)))].sort();
     for (const name of names) {
-      const values = runs.map((run) => text(run.options[name]));
+      const values = columns.map((run) => text(run.options[name]));
       const differs = values.some((value) => value !== values[0]);
       table.append(row("td", name, ...values.map((value) => el("td", differs ? { class: "differs" } : {}, value))));
     }
@@ -213,7 +237,7 @@
     for (const { run, points } of series) {
       const path = points.map(([vx, vy], i) => `${i ? "L" : "M"}${px(vx).toFixed(1)} ${py(vy).toFixed(1)}`).join("");
       root.append(svg("path", {
-        class: "series", d: path, stroke: colour(run), "stroke-dasharray": dash(run), "data-run": runs[run].name,
+        class: "series", d: path, stroke: colour(run), "stroke-dasharray": points[0][2] ? "" : dash(run), "data-run": runs[run].name,
         "data-points": points.length,
       }));
       for (const [vx, vy, step] of points.filter((point) => point[2])) {
@@ -314,8 +338,9 @@
 
   // ---- controls
   const legend = document.getElementById("legend");
-  runs.forEach((run, i) => {
-    const button = el("button", { type: "button", "aria-pressed": "true" }, swatch(i), run.name);
+  featured.forEach((i) => {
+    const line = svg("line", { x2: 26, y1: 3, y2: 3, stroke: colour(i), "stroke-width": 3, "stroke-dasharray": dash(i) });
+    const button = el("button", { type: "button", "aria-pressed": "true" }, svg("svg", { class: "dash" }, line), runs[i].name);
     button.addEventListener("click", () => {
       shown[i] = !shown[i];
       button.setAttribute("aria-pressed", shown[i]);
@@ -336,9 +361,11 @@
     mark();
   }
 
-  const servers = new Set(runs.flatMap((run) => run.servers));
+  servers.forEach((name, server) => document.getElementById("servers").append(el("span", {}, serverSwatch(server), name)));
+  const addresses = new Set(runs.flatMap((run) => run.servers));
   document.getElementById("about").textContent =
-    `${runs.length} run${runs.length === 1 ? "" : "s"} · ${[...servers].slice(0, 6).join(", ")}${servers.size > 6 ? " …" : ""}`;
+    `${runs.length} run${runs.length === 1 ? "" : "s"} · ${[...addresses].slice(0, 6).join(", ")}${addresses.size > 6 ? " …" : ""}`;
+  pairsTables();
   runsTable();
   operationsTable();
   stagesTable();

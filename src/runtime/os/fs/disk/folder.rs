@@ -8,8 +8,8 @@ use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use rustix::fs::{
-    Advice, AtFlags, CWD, FallocateFlags, IFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, fadvise, fallocate, ioctl_getflags,
-    ioctl_setflags, utimensat,
+    Advice, AtFlags, CWD, FallocateFlags, IFlags, Timespec, Timestamps, UTIME_NOW, UTIME_OMIT, fadvise, fallocate,
+    ioctl_getflags, ioctl_setflags, utimensat,
 };
 use rustix::io::{Errno, retry_on_intr};
 use zoo_core::storage::disk::{Birth, Dating, DiskError, FileStat};
