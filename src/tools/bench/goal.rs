@@ -29,8 +29,9 @@ impl FromStr for Goal {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let advice = || format!("write it as p99=5ms, with one of {}", PERCENTILES.map(|(name, _)| name).join(", "));
-        let (name, limit) = text.split_once('=').ok_or_else(advice)?;
+        let advice =
+            || format!("write one goal, such as p99=5ms, with one of {}", PERCENTILES.map(|(name, _)| name).join(", "));
+        let (name, limit) = text.split_once('=').filter(|(_, limit)| !limit.contains('=')).ok_or_else(advice)?;
         let (percentile, quantile) =
             PERCENTILES.into_iter().find(|(known, _)| *known == name.trim()).ok_or_else(advice)?;
         Ok(Self { percentile, quantile, limit: parse_timeout(limit.trim())? })

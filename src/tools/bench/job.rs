@@ -111,7 +111,8 @@ impl Job {
     }
 
     pub(super) fn rounds(&self) -> u32 {
-        self.args.rounds.unwrap_or(if self.args.against.is_some() { 3 } else { 1 })
+        let default = if self.args.against.is_some() { 3 } else { 1 };
+        self.args.rounds.unwrap_or(default)
     }
 
     /// Whether a round has several rates.

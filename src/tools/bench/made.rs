@@ -32,7 +32,8 @@ impl Made {
 
     /// Leaves the present znodes to the cleanup. The outcome of the last `in_flight` requests is unknown.
     pub(super) fn abandon(&mut self, in_flight: u64) {
-        self.abandoned.get_or_insert(u64::from(self.deleted).saturating_sub(in_flight) as u32);
+        let first = u64::from(self.deleted).saturating_sub(in_flight) as u32;
+        self.abandoned.get_or_insert(first);
         self.deleted = self.created;
     }
 

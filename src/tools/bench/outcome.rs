@@ -153,6 +153,10 @@ impl Outcome<'_> {
         due
     }
 
+    fn is_interrupted(&self) -> bool {
+        self.figures.elapsed < self.job.args.duration
+    }
+
     /// Why the fixed rate does not count as sustained. `None` if it does, or if the run has no fixed rate.
     pub(super) fn shortfall(&self) -> Option<&'static str> {
         let all_due = self.rate? * self.figures.elapsed.saturating_sub(self.figures.in_transit).as_secs_f64();
@@ -164,7 +168,7 @@ impl Outcome<'_> {
         };
         if self.figures.faults.count() > 0 {
             Some("there were failures")
-        } else if self.figures.elapsed < self.job.args.duration {
+        } else if self.is_interrupted() {
             Some("the run was interrupted")
         } else if self.figures.all.is_empty() {
             Some("nothing was answered")
@@ -271,6 +275,7 @@ impl Outcome<'_> {
             "workload": self.job.workload,
             "load": self.job.load,
             "round": self.round,
+            "interrupted": self.is_interrupted(),
             "goal": self.job.args.goal.map(|goal| json!({
                 "text": goal.to_string(),
                 "met": self.grade() == Some(Grade::Met),

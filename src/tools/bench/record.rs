@@ -205,6 +205,11 @@ impl Recorder {
         }
     }
 
+    /// Sets the end of the window, which may have passed a while ago.
+    pub(super) const fn end_at(&mut self, end: u64) {
+        self.elapsed = end.saturating_sub(self.from);
+    }
+
     /// Records a successful response.
     pub(super) fn answer(&mut self, slot: Slot, now: u64) {
         if self.measures(now) {

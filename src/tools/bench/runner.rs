@@ -144,7 +144,7 @@ impl<'a> Runner<'a> {
     ) -> Result<(), Failure> {
         // A signal such as Ctrl-C interrupts the creation of znodes. It does not interrupt their removal, so that the
         // cleanup finishes.
-        let plan = Plan::strict(Some(self.stop).filter(|_| op == Op::Create));
+        let plan = Plan::strict((op == Op::Create).then_some(self.stop));
         let outstanding = batch_outstanding(self.job, bytes);
         let mut attempts_left = if self.hosts.len() > 1 { BATCH_ATTEMPTS } else { 1 };
         let faults = loop {

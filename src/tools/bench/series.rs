@@ -97,7 +97,8 @@ impl<'a> Series<'a> {
                 if round == 0 {
                     self.show(&first.figures.environment.to_text());
                 }
-                if self.job.is_sweep() {
+                // An unfinished search has found nothing.
+                if self.job.is_sweep() && (ended.is_ok() || !matches!(self.job.schedule, Schedule::Search)) {
                     self.show(&sweep::to_text(runs));
                 }
             }

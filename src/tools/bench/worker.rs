@@ -317,9 +317,14 @@ impl Worker {
             }
         }
         record.roll_over(self.clock());
+        let last_due = plan.until.min(ending_since.unwrap_or(now));
+        // If this thread has woken up late, the server is not to blame.
+        if record.faults.unanswered == 0 {
+            record.end_at(last_due.max(self.received_at));
+        }
         // Record the requests that were due but never sent. Skip this if the workload had no requests left to send.
         if let Some(pace) = plan.pace.as_ref().filter(|_| !work.is_done()) {
-            self.count_never_sent(pace, plan.until.min(ending_since.unwrap_or(now)), record);
+            self.count_never_sent(pace, last_due, record);
         }
         Ok(())
     }

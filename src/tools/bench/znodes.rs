@@ -41,7 +41,8 @@ impl Runner<'_> {
             } else if path == layout.root && !args.reuse {
                 return Err(Failure::Run(format!(
                     "{path} already exists, and may hold an application's data: choose another path with --root. If an \
-                     aborted run has left it, add --reuse, which overwrites znodes below it"
+                     aborted run has left it, remove it with `zoo-server shell deleteall`, or add --reuse, which overwrites \
+                     znodes below it"
                 )));
             }
         }

@@ -62,7 +62,7 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     let memory = view.approximate_memory();
     let snapshot_bytes = replica::estimated_snapshot_len(view, found.sessions.len());
     let has_log_folder = config.folders.data_log_dir != config.folders.data_dir;
-    let needs = Needs::new(memory, snapshot_bytes, options.storage.snapshots_retained, has_log_folder);
+    let needs = Needs::new(memory, snapshot_bytes, options, has_log_folder);
     // What `--cut-at` drops is no finding.
     let is_whole = matches!(reading.verdict, Ok(Import::Whole | Import::Accepted))
         && found.loss_warnings.is_empty()
@@ -81,7 +81,8 @@ fn check(args: &ImportArgs, config: &Config, options: &Options) -> Result<ExitCo
     if memory >= quota {
         return Err(over_quota(memory, quota, options));
     }
-    output.text(&format!("the tree takes {} % of its memory quota\n", memory * 100 / quota));
+    let percent = memory * 100 / quota;
+    output.text(&format!("the tree takes {percent} % of its memory quota here, which is {} MiB\n", quota >> 20));
     Ok(if is_whole { ExitCode::SUCCESS } else { ExitCode::from(EXIT_FAILED) })
 }
 

@@ -44,8 +44,8 @@ def translate(line):
         return "zoo-server &\nzoo-server shell --wait-for-connection ls /"
     command = command.replace("cargo run --release --", "zoo-server")
     assert not command.startswith("cargo "), "add this command to SKIPPED"
-    if "--duration" not in command:
-        command = re.sub(r"zoo-server bench (?!report|compare|model|kafka --print-load)(\w+|--load \S+)", r"\g<0> --duration 200ms --warm-up 0s", command)
+    if "--duration" not in command and "--print-load" not in command:
+        command = re.sub(r"zoo-server bench (?!report)(\w+|--load \S+)", r"\g<0> --duration 200ms --warm-up 0s", command)
     if comment.startswith("prints: "):
         expected = shlex.quote(comment.removeprefix("prints: "))
         return f'output=$({command})\ngrep -qwF -- {expected} <<<"$output"'

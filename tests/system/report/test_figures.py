@@ -106,7 +106,7 @@ def test_unsent_requests_do_not_improve_the_percentiles(slow_writes, tmp_path):
     assert run["unsent"] > 40_000 and run["latency_us"]["p99"] >= 0.98 * run["by_operation"]["set"]["p99"]
 
 
-def test_an_interrupted_sweep_fails_and_keeps_its_results(server):
+def test_an_interrupted_sweep_fails_and_keeps_its_results(server, tmp_path):
     words = ["bench", "set", "--server", server.address, "--rate", "200,400", "--duration", "1h", "--warm-up", "0", "--json"]
     with spawn_child([zoo_binary(), *words], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as load:
         wait_for("the load writes", lambda: writes(server) > 10)
@@ -114,6 +114,9 @@ def test_an_interrupted_sweep_fails_and_keeps_its_results(server):
         result, said = load.communicate(timeout=60)
     assert load.returncode == 1 and "interrupted" in said and [run["sustained"] for run in json.loads(result)] == [False]
     assert not Client(server).exists("/bench")
+    (tmp_path / "runs.json").write_text(result)
+    done = zoo_server("bench", "report", "runs.json", "-o", "report.html", cwd=tmp_path)
+    assert done.returncode == 2 and "interrupted before it had a result" in done.stderr, done
 
 
 def test_stages_leave_out_what_came_before_the_measurement(server):

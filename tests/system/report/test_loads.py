@@ -117,7 +117,7 @@ def test_a_slower_server_is_found_in_turns(server, start_server, tmp_path):
 def test_compare_passes_nothing_that_it_cannot_judge(server, tmp_path):
     for name, connections in ("one", 1), ("two", 2):
         (tmp_path / name).write_text(json.dumps(bench([server], "get", "--connections", connections, *SHORT)))
-    for other, advice in ("one", "--rounds 3"), ("two", "differ in: connections"):
+    for other, advice in ("one", "more --rounds"), ("two", "differ in: connections"):
         done = zoo_server("bench", "compare", "one", other, cwd=tmp_path)
         assert done.returncode == 2 and advice in done.stderr, done
 

@@ -48,8 +48,9 @@ def test_apache_gives_the_same_model(server, start_server):
     def percentages(server):
         work(server)
         groups = tomllib.loads(model([server], server.data_folder))["znodes"]
-        tasks = ("get", "exists", "children", "set", "create", "delete")
-        return {task: sum(group.get("weights", {}).get(task, 0) for group in groups) for task in tasks}
+        # Before 3.10, Apache cannot tell an `exists` from some lists.
+        kinds = (["get"], ["exists", "children"], ["set"], ["create"], ["delete"])
+        return [sum(group.get("weights", {}).get(task, 0) for group in groups for task in tasks) for tasks in kinds]
 
     assert percentages(start_server({}, "apache")) == pytest.approx(percentages(server), rel=0.05)
 

@@ -21,10 +21,8 @@ impl Load {
     pub(in crate::bench) fn parse(text: &str) -> Result<Self, String> {
         let located = |offset: usize, problem: &str| {
             let index = text.bytes().take(offset).filter(|byte| *byte == b'\n').count();
-            match text.lines().nth(index).and_then(text_file::slip) {
-                Some(slip) => format!("line {}: {problem}; that line has {slip}", index + 1),
-                None => format!("line {}: {problem}", index + 1),
-            }
+            let hint = text.lines().nth(index).and_then(|line| hint(line, text.get(..offset).unwrap_or(text)));
+            format!("line {}: {problem}{}", index + 1, hint.map_or_else(String::new, |hint| format!("; {hint}")))
         };
         let load: Self =
             toml::from_str(text).map_err(|error| located(error.span().unwrap_or_default().start, error.message()))?;
@@ -33,6 +31,25 @@ impl Load {
             located(places.get(group).map_or(0, |place| place.span().start), &problem)
         })?;
         Ok(load)
+    }
+}
+
+/// Names a common mistake in a refused `line`, which follows the text `before`.
+fn hint(line: &str, before: &str) -> Option<String> {
+    const OF_THE_LOAD: [&str; 6] = ["rate", "connections", "outstanding", "depth", "path_bytes", "distribution"];
+    let code = line.split('#').next().unwrap_or_default();
+    let (key, value) = code.split_once('=').unwrap_or((code, ""));
+    let value = value.trim();
+    let is_number = value.trim_start_matches('"').starts_with(|letter: char| letter.is_ascii_digit());
+    if let Some(slip) = text_file::slip(line) {
+        Some(format!("that line has {slip}"))
+    } else if key.trim() == "[znodes]" {
+        Some("write [[znodes]]".to_owned())
+    } else if OF_THE_LOAD.contains(&key.trim()) && before.contains("[[znodes]]") {
+        Some("put that key before the first [[znodes]]".to_owned())
+    } else {
+        (is_number && value.parse::<f64>().is_err())
+            .then(|| "write a number without quotes, commas or a unit".to_owned())
     }
 }
 
@@ -92,6 +109,9 @@ mod tests {
             ("= 3", "= 0", "line 1: expected a whole number from 1 to"),
             ("= 3", "= \"3\"", "line 1: expected a whole number from 1 to"),
             ("= 3", "= 3\nrate = inf", "line 2: expected requests per second"),
+            ("= 3", "= 5k", "without quotes, commas or a unit"),
+            ("bytes = 7", "depth = 2", "put that key before the first [[znodes]]"),
+            (SAMPLE, "[znodes]", "write [[znodes]]"),
             ("get", "read", "line 4: unknown variant `read`"),
             ("0.5", "-1", "line 8: expected a weight"),
             ("0.5", "nan", "line 8: expected a weight"),

@@ -59,8 +59,10 @@ impl Counters {
             let gets = sum(&["response_packet_cache_hits", "response_packet_cache_misses"]);
             let lists = sum(&["response_packet_get_children_cache_hits", "response_packet_get_children_cache_misses"]);
             self.gets += gets;
-            self.lists += lists;
-            self.exists += (reads.count - gets - lists).max(0.0);
+            // The others are `exists`, or a `getChildren` without a stat.
+            let others = (reads.count - gets - lists).max(0.0);
+            self.lists += lists + others / 2.0;
+            self.exists += others / 2.0;
             self.lacks_failed_reads = true;
         }
         self.members += 1;

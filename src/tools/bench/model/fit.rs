@@ -153,7 +153,7 @@ impl Fit<'_> {
         let changes = (events / watchers).min(sets).min(reads.gets / watchers);
         if events > 0.0 {
             self.guesses.push(
-                "A watched change is a set, after which each watcher reads again. Events beyond those sets and reads are left out.",
+                "A watched change is a set of the mean size, which each watcher then reads. Further events are left out.",
             );
         }
         if changes <= 0.0 {
@@ -171,7 +171,7 @@ impl Fit<'_> {
     /// The counters do not say which znodes are read. So each group gets the share of its znodes, tilted toward the large or
     /// the small ones until a read has the mean size that the servers have counted.
     fn add_reads(&mut self, reads: Reads, watched: Option<&Group>, path_bytes: f64) {
-        let lists = self.list_groups(reads.lists);
+        let lists = self.list_groups();
         let by_size: Vec<_> =
             self.groups.iter().map(|group| (f64::from(group.count), f64::from(group.bytes))).collect();
         let by_length: Vec<_> =
@@ -197,7 +197,7 @@ impl Fit<'_> {
     }
 
     /// One parent for each class of lists, with the number of parents that it stands for.
-    fn list_groups(&self, requests: f64) -> Vec<(f64, Group)> {
+    fn list_groups(&self) -> Vec<(f64, Group)> {
         let group = |children: f64, name_bytes: f64| {
             let name_bytes = whole(name_bytes, DIGITS as u32, PATH_BYTES_MAX);
             Group { list_length: whole(children, 0, LIST_BYTES_MAX / name_bytes), name_bytes, ..self.group(1.0, 0.0) }
@@ -206,7 +206,7 @@ impl Fit<'_> {
             (lists.children.count, group(lists.children.get().unwrap_or(0.0), lists.name_bytes.get().unwrap_or(0.0)))
         });
         // Queues are often listed while they are empty.
-        seen.chain([(1.0, group(0.0, 10.0))]).filter(|_| requests > 0.0).collect()
+        seen.chain([(1.0, group(0.0, 10.0))]).collect()
     }
 
     fn add_multis(&mut self) {
@@ -229,7 +229,7 @@ impl Fit<'_> {
             group.weights.values_mut().for_each(|weight| weight.0 = rounded(100.0 * share(weight.0, total)));
             group.weights.retain(|_, weight| weight.0 >= PERCENT_MIN);
         }
-        self.groups.retain(|group| !group.weights.is_empty() || group.count > 1);
+        self.groups.retain(|group| !group.weights.is_empty() || group.count > 1 || group.list_length > 0);
         total
     }
 
@@ -255,7 +255,7 @@ impl Fit<'_> {
             (true, "Reads are spread over the groups so that their mean size is right. Values below 1 KiB are opaque."),
             (
                 counters.lacks_failed_reads,
-                "Apache counts no failed reads before 3.10, and plain getChildren looks like exists.",
+                "Before 3.10, Apache counts no failed reads, and counts exists and getChildren as one. Each gets half of those here.",
             ),
             (counters.has_multi_reads, "A multiRead is one get here."),
             (counters.read_bytes.count == 0.0, "The servers do not show the sizes of reads, so these follow the tree."),

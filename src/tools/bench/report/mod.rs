@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::args::{ReportArgs, TOLERANCE_PERCENT};
 use super::failure::Failure;
-use super::results::{Comparison, Pace, Pair, Rounds, Saved, gain_text, grouped_by, server_names};
+use super::results::{Comparison, Pace, Pair, Rounds, Saved, Verdict, gain_text, grouped_by, server_names};
 
 const PAGE: &str = include_str!("page.html");
 const STYLE: &str = include_str!("page.css");
@@ -60,7 +60,9 @@ fn runs_json(server: usize, runs: &[&Saved], all: &[Saved]) -> Vec<Value> {
 
 fn pair_json(pair: &Pair) -> Value {
     let [load, first, second, _, noise, verdict] = pair.cells();
-    let gains = pair.gains().map(|gain| json!({ "text": gain_text(gain), "factor": gain }));
+    let gains = pair
+        .gains()
+        .map(|gain| json!({ "text": gain_text(gain), "factor": gain.filter(|_| pair.verdict != Verdict::Undecided) }));
     json!({ "load": load, "figures": [first, second], "gains": gains, "noise": noise, "verdict": verdict })
 }
 

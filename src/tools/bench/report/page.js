@@ -52,7 +52,10 @@
   const curves = [...Map.groupBy(runs.filter((run) => run.options.rate), (run) => run.curve).values()];
   const sweeps = curves.filter((steps) => steps.length > 1).map((steps) => ({ run: runs.indexOf(steps[0]), steps }));
   const hasRounds = runs.some((run) => run.round);
-  for (const run of runs) if (servers.length > 1 && run.name === run.workload) run.name = `${servers[run.server]}: ${run.name}`;
+  const hasWorkloads = runs.some((run) => run.workload !== runs[0].workload);
+  for (const run of runs.filter((run) => servers.length > 1 && run.name === run.workload)) {
+    run.name = servers[run.server] + (hasWorkloads ? `: ${run.name}` : "");
+  }
   for (const sweep of sweeps) sweep.name = sweep.steps[0].name + (hasRounds ? `, round ${sweep.steps[0].round + 1}` : "");
   for (const step of sweeps.flatMap(({ steps }) => steps)) step.name += ` at ${short(step.options.rate)}/s`;
 
@@ -66,8 +69,9 @@
       if (!rows.length) return;
       const server = (number) => el("th", {}, serverSwatch(number), servers[number]);
       const gain = ({ text, factor }) => el("td", { class: factor > 1.05 ? "better" : factor && factor < 1 / 1.05 ? "worse" : "" }, text);
-      const table = el("table", {}, row("th", "load", server(0), server(index + 1), "its throughput", "p50", "p99", "p99.9", "noise", "verdict"),
-        ...rows.map((pair) => row("td", pair.load, ...pair.figures, ...pair.gains.map(gain), pair.noise, el("td", { class: "best" }, pair.verdict))));
+      const used = (cells) => cells.filter((_, column) => rows.some((pair) => pair.gains[column].text !== "-"));
+      const table = el("table", {}, row("th", "load", server(0), server(index + 1), ...used(["throughput", "p50", "p99", "p99.9"]), "noise", "verdict"),
+        ...rows.map((pair) => row("td", pair.load, ...pair.figures, ...used(pair.gains).map(gain), pair.noise, el("td", { class: "best" }, pair.verdict))));
       document.getElementById("pairs").append(el("div", { class: "wide" }, table));
       document.getElementById("comparison").hidden = false;
     });
@@ -348,6 +352,7 @@
     });
     legend.append(button);
   });
+  if (hasRounds) legend.append(el("span", { class: "quiet" }, "The plots below show only the first round."));
   for (const group of document.querySelectorAll(".switch")) {
     const key = group.dataset.key;
     const mark = () => { for (const button of group.children) button.setAttribute("aria-pressed", button.value === settings[key]); };

@@ -31,10 +31,7 @@ pub(super) fn sentences(servers: &[Vec<&Saved>], comparisons: &[Comparison]) -> 
 
 /// How much room a capacity leaves, if the load states its own rate.
 fn room(capacity: f64, rate_of_load: Option<f64>) -> String {
-    rate_of_load.map_or_else(String::new, |own| match capacity / own {
-        factor @ 1.0.. => format!(", which is {} times the load's own rate", factor_text(factor)),
-        _ => format!(", which is less than the load's own rate of {}", rate(own)),
-    })
+    rate_of_load.map_or_else(String::new, |own| format!(" ({} times the present load)", factor_text(capacity / own)))
 }
 
 /// What the goal `p99=5ms` asks for.
@@ -66,11 +63,9 @@ fn of_pair([first, second]: &[String; 2], pair: &Pair) -> [String; 2] {
         Verdict::Faster => format!("{second} handles this load, and {first} does not."),
         Verdict::Slower => format!("{second} does not handle this load, although {first} does."),
         Verdict::WithinNoise => format!("{second} differs from {first} by no more than the noise."),
-        Verdict::TooFewRounds => {
-            format!(
-                "{second} did {} than {first}, but too few rounds were run to tell that from chance.",
-                gain_words(gain)
-            )
+        Verdict::Undecided => {
+            let summary = format!("These runs cannot tell whether {second} is faster than {first}.");
+            return [summary, "Repeat them with more --rounds and a longer --duration, on quiet machines.".to_owned()];
         }
         Verdict::BothFailed => format!("Neither {second} nor {first} handles this load."),
     };
@@ -88,11 +83,12 @@ fn of_pair([first, second]: &[String; 2], pair: &Pair) -> [String; 2] {
             microseconds(before)
         ),
         Pace::Search(goal) => format!(
-            "With {}, it serves {} requests per second{}; the other serves {}.",
+            "With {}, it serves about {} requests per second{}, against {}{}.",
             goal_words(goal),
             rate(after),
             room(after, pair.rate_of_load),
-            rate(before)
+            rate(before),
+            room(before, pair.rate_of_load)
         ),
     };
     [summary, detail]
@@ -104,7 +100,7 @@ fn of_pairs(comparison: &Comparison) -> [String; 2] {
         (Verdict::Faster, "is faster in"),
         (Verdict::Slower, "is slower in"),
         (Verdict::WithinNoise, "is within the noise in"),
-        (Verdict::TooFewRounds, "has too few rounds for a verdict in"),
+        (Verdict::Undecided, "is undecided in"),
         (Verdict::BothFailed, "fails like it in"),
     ];
     let counts =
@@ -141,10 +137,9 @@ fn of_one_server(runs: &[&Saved]) -> [String; 2] {
             format!("{name} keeps up with {} requests per second of the load {}.", rate(*asked), run.workload)
         }
         Pace::Search(goal) => format!(
-            "With {}, {name} serves {} requests per second of the load {}{}.",
+            "With {}, {name} serves about {} requests per second{}.",
             goal_words(goal),
             rate(figure),
-            run.workload,
             room(figure, run.rate_of_load())
         ),
     };
@@ -177,25 +172,22 @@ mod tests {
     fn a_search_gives_the_gain_and_the_room() {
         assert_eq!(
             said([found("old", 2000), found("new", 9000)].concat()),
-            "new is 4.5 times as fast as old. With 99 % of the answers within 5ms, it serves 9,000 requests per second, which \
-             is 90 times the load's own rate; the other serves 2,000."
+            "new is 4.5 times as fast as old. With 99 % of the answers within 5ms, it serves about 9,000 requests per second \
+             (90 times the present load), against 2,000 (20 times the present load)."
         );
         assert!(
             said([found("old", 9000), found("new", 2000)].concat())
                 .starts_with("new is slower than old, by a factor of 4.5.")
         );
-        assert!(said(found("old", 50)).contains("which is less than the load's own rate of 100."));
+        assert!(said(found("old", 50)).contains("(0.50 times the present load)."));
     }
 
     #[test]
     fn nothing_is_claimed_without_rounds_or_across_rates() {
         let at = |name, rate| json!({ "name": name, "options.rate": rate });
         assert!(said([at("old", 100), at("new", 6400)]).starts_with("These servers cannot be compared"));
-        assert!(said([at("old", 100), at("new", 100)]).contains("too few rounds were run to tell"));
+        assert!(said([at("old", 100), at("new", 100)]).starts_with("These runs cannot tell"));
         let sweeps = said([at("old", 100), at("old", 200), at("new", 100), at("new", 200)]);
-        assert!(
-            sweeps.starts_with("Of 2 comparisons with old, new has too few rounds for a verdict in 2."),
-            "{sweeps}"
-        );
+        assert!(sweeps.starts_with("Of 2 comparisons with old, new is undecided in 2."), "{sweeps}");
     }
 }

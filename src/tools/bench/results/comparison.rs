@@ -21,7 +21,7 @@ pub(in crate::bench) enum Verdict {
     Slower,
     WithinNoise,
     /// The noise is unknown, or so large that it would hide any difference that matters.
-    TooFewRounds,
+    Undecided,
     BothFailed,
 }
 
@@ -67,7 +67,7 @@ impl Verdict {
             Self::Faster => "faster",
             Self::Slower => "slower",
             Self::WithinNoise => "within the noise",
-            Self::TooFewRounds => "too few rounds",
+            Self::Undecided => "undecided",
             Self::BothFailed => "both failed",
         }
     }
@@ -84,7 +84,7 @@ impl Pair {
         // The steps of a search have different rates.
         let has_one_rate = both.is_some() && !matches!(pace, Pace::Search(_));
         let latency = |figure: fn(&Saved) -> f64| {
-            Some(first.samples(figure).mean()? / second.samples(figure).mean()?).filter(|_| has_one_rate)
+            has_one_rate.then_some(first.samples(figure).mean()? / second.samples(figure).mean()?)
         };
         let gains = Gains {
             throughput: gain.filter(|_| !is_latency),
@@ -98,10 +98,10 @@ impl Pair {
             ([None, None], _) => Verdict::BothFailed,
             ([None, _], _) => Verdict::Faster,
             ([_, None], _) => Verdict::Slower,
-            (_, None) => Verdict::TooFewRounds,
+            (_, None) => Verdict::Undecided,
             (_, Some((gain, noise))) if gain > noise.max(tolerance) => Verdict::Faster,
             (_, Some((gain, noise))) if 1.0 / gain > noise.max(tolerance) => Verdict::Slower,
-            (_, Some((_, noise))) if noise > NOISE_MAX => Verdict::TooFewRounds,
+            (_, Some((_, noise))) if noise > NOISE_MAX => Verdict::Undecided,
             _ => Verdict::WithinNoise,
         };
         Self {
@@ -232,10 +232,10 @@ mod tests {
         assert_eq!(verdict(&base, &closed([1200, 1210, 1190])), Verdict::Faster);
         assert_eq!(verdict(&base, &closed([800, 810, 790])), Verdict::Slower);
         assert_eq!(verdict(&base, &closed([1000, 1100, 1300])), Verdict::WithinNoise);
-        assert_eq!(verdict(&base, &closed([200, 500, 2000])), Verdict::TooFewRounds);
+        assert_eq!(verdict(&base, &closed([200, 500, 2000])), Verdict::Undecided);
         assert_eq!(verdict(&base, &closed([960, 961, 959])), Verdict::WithinNoise);
         assert_eq!(compare(&base, &closed([960, 961, 959]), 0).pairs[0].verdict, Verdict::Slower);
-        assert_eq!(verdict(&base, &closed([5000])), Verdict::TooFewRounds);
+        assert_eq!(verdict(&base, &closed([5000])), Verdict::Undecided);
     }
 
     #[test]

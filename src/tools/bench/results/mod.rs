@@ -37,9 +37,10 @@ pub(super) fn compare(args: &CompareArgs) -> Result<bool, Failure> {
     args.output.result(&comparison.to_text(), &json!(comparison));
     if comparison.count(Verdict::Slower) > 0 {
         Ok(false)
-    } else if comparison.count(Verdict::TooFewRounds) > 0 {
+    } else if comparison.count(Verdict::Undecided) > 0 {
         Err(Failure::Usage(
-            "these rounds cannot tell a difference from noise: use --rounds 3 or more, and a quiet machine".to_owned(),
+            "the rounds are too few, or differ too much: use more --rounds, a longer --duration, or quieter machines"
+                .to_owned(),
         ))
     } else if comparison.count(Verdict::BothFailed) == comparison.pairs.len() {
         Err(Failure::Usage("both servers have failed in every pair: use a lower rate, or a wider goal".to_owned()))

@@ -44,6 +44,8 @@ pub(in crate::bench) struct Saved {
     pub(in crate::bench) latency_us: Latency,
     #[serde(default)]
     pub(in crate::bench) round: u32,
+    #[serde(default)]
+    interrupted: bool,
     pub(in crate::bench) goal: Option<SavedGoal>,
     /// The index of its file on the command line.
     #[serde(skip)]
@@ -87,11 +89,24 @@ impl Saved {
     pub(in crate::bench) fn read(file: &Path, index: usize) -> Result<Vec<Self>, Failure> {
         let bad = |words: String| Failure::Usage(format!("{}: {words}", file.display()));
         let text = text_file::read(file, Charset::Utf8).map_err(|error| bad(error.to_string()))?;
-        let found = match json::parse(&text).map_err(bad)? {
+        let json: Value = json::parse(&text).map_err(bad)?;
+        let is_list = json.is_array();
+        let found = match json {
             Value::Array(runs) if !runs.is_empty() => runs,
             run => vec![run],
         };
-        found.into_iter().map(|run| Self::new(run, index).map_err(bad)).collect()
+        let mut runs =
+            found.into_iter().map(|run| Self::new(run, index).map_err(bad)).collect::<Result<Vec<_>, _>>()?;
+        // Such a run says nothing about its server, and neither do the earlier steps of its search.
+        if let Some(last) = runs.pop_if(|run| run.interrupted && (is_list || run.goal.is_some())) {
+            let is_search = matches!(last.setting().pace, Pace::Search(_));
+            runs.retain(|run| !(is_search && run.round == last.round && run.hosts() == last.hosts()));
+        }
+        if runs.is_empty() {
+            Err(bad("the benchmark was interrupted before it had a result".to_owned()))
+        } else {
+            Ok(runs)
+        }
     }
 
     pub(in crate::bench) fn new(json: Value, file: usize) -> Result<Self, String> {
