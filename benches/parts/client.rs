@@ -26,6 +26,8 @@ const SEQUENTIAL: i32 = 2;
 pub enum Shape {
     /// `setData` on a random znode.
     SetData,
+    /// Creates znodes below one parent.
+    Create,
     /// A `multi` like that of an insert into a replicated table of ClickHouse: a check, a sequential create and two
     /// creates, on paths of about 100 bytes. It also deletes the three znodes of an earlier insert.
     Insert,
@@ -96,13 +98,21 @@ impl Client {
 
     fn put_write(&mut self, out: &mut Vec<u8>) -> OpCode {
         self.sent += 1;
-        // The first `multi` creates the table.
+        // The first write creates the table.
         match (self.shape, self.sent.checked_sub(2)) {
             (Shape::SetData, _) => {
                 self.path.clear();
                 put_path(&mut self.path, self.random.index(self.znodes));
                 SetDataRequest { path: self.path.as_str().into(), data: Some(&[8; DATA_LEN]), version: -1 }.encode(out);
                 return OpCode::SET_DATA;
+            }
+            (Shape::Create, number) => {
+                self.path.clone_from(&self.table);
+                if let Some(number) = number {
+                    write!(self.path, "/node-{number:010}").expect("a string takes any text");
+                }
+                put_create(out, &self.path, 0);
+                return OpCode::CREATE;
             }
             (Shape::Insert, None) => {
                 for folder in ["", "/log", "/blocks", "/parts"] {

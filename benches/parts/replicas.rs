@@ -14,7 +14,7 @@ use zoo_core::replica::{EnsembleOptions, Epochs, Replica};
 use zoo_core::session::{Sessions, first_id};
 use zoo_core::storage::disk::Took;
 use zoo_core::storage::engine::{Command, Report, Room};
-use zoo_core::tree::{self, Tree};
+use zoo_core::tree::{self, RecentChanges, Tree};
 use zoo_core::wire::txn::Txn;
 use zoo_core::zab::{History, HistoryOptions};
 
@@ -45,8 +45,9 @@ impl Replicas {
     pub fn new(count: usize, znodes: usize, shape: Shape) -> Self {
         let text: String = (0..count).map(|id| format!("server.{id}=host{id}:1:2:participant;3\n")).collect();
         let membership = Arc::new(Membership::parse_text(&text).expect("a valid list of members"));
+        let options = tree::Options { recent_bytes_max: Some(RecentChanges::BYTES_MAX), ..tree::Options::default() };
         let server = |id: usize| {
-            let (my_id, tree, zxid) = (ServerId(id as i64), Tree::new(tree::Options::default()), Zxid::ZERO);
+            let (my_id, tree, zxid) = (ServerId(id as i64), Tree::new(options), Zxid::ZERO);
             let sessions = Sessions::new(2000, first_id(my_id, WALL));
             let pipeline = Pipeline::new(pipeline::Options::default(), tree, sessions, zxid);
             let (member, history) =

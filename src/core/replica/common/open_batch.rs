@@ -22,8 +22,6 @@ pub(crate) const BATCH_COST_MAX: u64 = 4 << 20;
 pub(crate) struct OpenBatch {
     contents: Contents,
     sub_batch: OpenSubBatch,
-    /// Scratch buffer for the record that the pipeline is producing. Empty between records.
-    record: Vec<u8>,
     /// The sequence number of the open sub-batch. The numbering does not restart with each batch.
     sub_batch_number: u64,
     /// For each connection, indexed by shard and slot: the number of the sub-batch that holds its newest write.
@@ -136,7 +134,6 @@ impl OpenBatch {
         Self {
             contents: Contents::new(BatchBuilder::new()),
             sub_batch: OpenSubBatch::new(shards),
-            record: Vec::new(),
             sub_batch_number: 1,
             last_sub_batch: vec![Vec::new(); shards],
         }
@@ -186,7 +183,7 @@ impl OpenBatch {
 
     /// Where the pipeline puts a request's record, response and changes.
     pub(super) const fn sink(&mut self) -> Sink<'_> {
-        Sink { log: &mut self.record, reply: &mut self.sub_batch.frames, changes: &mut self.sub_batch.changes }
+        Sink { log: self.contents.log.sink(), reply: &mut self.sub_batch.frames, changes: &mut self.sub_batch.changes }
     }
 
     pub(super) fn note_replaced_acl(&mut self, replaced: ReplacedAcl) {
@@ -195,13 +192,12 @@ impl OpenBatch {
 
     /// Returns the log record that the pipeline has just written through `sink`.
     pub(crate) fn new_record(&self) -> &[u8] {
-        &self.record
+        self.contents.log.next_payload()
     }
 
-    /// Moves the pipeline's new record into the batch.
+    /// Completes the pipeline's new record.
     pub(super) fn add_record(&mut self, zxid: Zxid, now: Instant) {
-        self.contents.log.push(zxid, &self.record);
-        self.record.clear();
+        self.contents.log.end_record(zxid);
         self.contents.last = Some(zxid);
         self.contents.created_at.note(now);
         self.contents.records += 1;

@@ -1,8 +1,7 @@
-//! Buffers for log writes. The replica fills them. The log core adds checksums and a frame header, and writes the
-//! buffers without copying.
+//! Buffers for log writes. The replica fills them. The log core aligns them, and adds checksums and a frame header.
 //!
-//! The replica pushes records into a [`BatchBuilder`], which copies them to their final offset in the frame. They are
-//! not copied again on the way to the disk, unless queued batches are merged.
+//! The replica encodes records straight into a [`BatchBuilder`], which is a plain vector. An aligned buffer must be zeroed
+//! first, and that is left to the log core, with the one copy that it takes.
 //!
 //! The builder writes the records' lengths and zxids immediately. It leaves out the CRCs and the frame header, because
 //! they depend on the previous frame. The log core adds them later, once it has submitted the previous frame to the
@@ -17,7 +16,7 @@
 
 use super::format::{
     FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
-    SECTOR_LEN, batch_cost, get_u32, get_u64, put_u32, record_crc, record_field, seal_sectors,
+    SECTOR_LEN, batch_cost, get_u32, get_u64, put_u32, put_u64, record_crc, record_field, seal_sectors,
 };
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
@@ -26,7 +25,7 @@ use crate::storage::disk::{BLOCK_LEN, BlockBuf};
 /// linked into the CRC chain.
 #[derive(Debug)]
 pub struct Batch {
-    block: BlockBuf,
+    buffer: Buffer,
     /// Where the records end; they begin at [`FRAME_HEADER_LEN`].
     end: usize,
     records: u32,
@@ -35,6 +34,27 @@ pub struct Batch {
     last: Zxid,
     cost: u64,
     prepared: Prepared,
+}
+
+#[derive(Debug)]
+enum Buffer {
+    /// Only the records.
+    Plain(Vec<u8>),
+    /// The records at their place in the frame.
+    Aligned(BlockBuf),
+}
+
+impl Buffer {
+    /// Moves the records to their place in the frame, unless they are there.
+    fn align(&mut self) -> &mut BlockBuf {
+        if let Self::Plain(records) = self {
+            let mut block = BlockBuf::zeroed(FrameLayout::of(records.len()).len);
+            block.bytes_mut()[FRAME_HEADER_LEN..][..records.len()].copy_from_slice(records);
+            *self = Self::Aligned(block);
+        }
+        let Self::Aligned(block) = self else { unreachable!("it was just aligned") };
+        block
+    }
 }
 
 /// Checksums that are computed in advance, before [`Batch::seal`] is called. They stay valid when more records are
@@ -85,14 +105,22 @@ impl Batch {
 
     /// The zxid and payload of each record, in order.
     pub fn iter(&self) -> impl Iterator<Item = (Zxid, &[u8])> {
-        let bytes = &self.block.bytes()[..self.end];
-        let mut at = FRAME_HEADER_LEN;
+        let bytes = self.bytes();
+        let mut at = 0;
         std::iter::from_fn(move || {
             let record = bytes.get(at..).filter(|rest| !rest.is_empty())?;
             let len = RECORD_HEADER_LEN + get_u32(record, record_field::LEN) as usize;
             at += len;
             Some((Zxid(get_u64(record, record_field::ZXID) as i64), &record[RECORD_HEADER_LEN..len]))
         })
+    }
+
+    /// The records with their headers.
+    fn bytes(&self) -> &[u8] {
+        match &self.buffer {
+            Buffer::Plain(records) => records,
+            Buffer::Aligned(block) => &block.bytes()[FRAME_HEADER_LEN..self.end],
+        }
     }
 
     /// Length of a frame that holds only this batch.
@@ -104,8 +132,9 @@ impl Batch {
     pub(crate) fn merge(&mut self, other: &Self) {
         assert!(other.first > self.last, "batch {} merged after {}", other.first, self.last);
         let end = self.end + other.records_len();
-        reserve(&mut self.block, end);
-        self.block.bytes_mut()[self.end..end].copy_from_slice(&other.block.bytes()[FRAME_HEADER_LEN..other.end]);
+        let block = self.buffer.align();
+        block.resize(FrameLayout::of(end - FRAME_HEADER_LEN).len);
+        block.bytes_mut()[self.end..end].copy_from_slice(other.bytes());
         self.end = end;
         self.records += other.records;
         self.record_len_max = self.record_len_max.max(other.record_len_max);
@@ -116,26 +145,16 @@ impl Batch {
     /// Splits off the leading records that fit into a frame of `frame_len` bytes. Returns `None` if not even one fits.
     /// The `cost` values of the two resulting batches add up to that of the original batch.
     pub(crate) fn split_front(&mut self, frame_len: usize) -> Option<Self> {
-        let bytes = self.block.bytes();
+        let mut records = self.iter().peekable();
         let mut front = BatchBuilder::new();
-        let mut at = FRAME_HEADER_LEN;
-        while at < self.end {
-            let len = RECORD_HEADER_LEN + get_u32(bytes, at + record_field::LEN) as usize;
-            if FrameLayout::of(at + len - FRAME_HEADER_LEN).len > frame_len {
-                break;
-            }
-            let zxid = Zxid(get_u64(bytes, at + record_field::ZXID) as i64);
-            front.push(zxid, &bytes[at + RECORD_HEADER_LEN..at + len]);
-            at += len;
+        while let Some((zxid, payload)) = records
+            .next_if(|(_, payload)| FrameLayout::of(front.len() + RECORD_HEADER_LEN + payload.len()).len <= frame_len)
+        {
+            front.push(zxid, payload);
         }
         let mut front = front.finish()?;
         let mut back = BatchBuilder::new();
-        while at < self.end {
-            let len = RECORD_HEADER_LEN + get_u32(bytes, at + record_field::LEN) as usize;
-            let zxid = Zxid(get_u64(bytes, at + record_field::ZXID) as i64);
-            back.push(zxid, &bytes[at + RECORD_HEADER_LEN..at + len]);
-            at += len;
-        }
+        records.for_each(|(zxid, payload)| back.push(zxid, payload));
         let mut back = back.finish().expect("a batch that fits is not split");
         front.cost = front.cost.min(self.cost);
         back.cost = self.cost - front.cost;
@@ -154,7 +173,7 @@ impl Batch {
             *end = FRAME_HEADER_LEN;
             sectors.clear();
         }
-        let bytes = self.block.bytes_mut();
+        let bytes = self.buffer.align().bytes_mut();
         while *end < self.end {
             let len = RECORD_HEADER_LEN + get_u32(bytes, *end + record_field::LEN) as usize;
             *chain = record_crc(*chain, &bytes[*end..*end + len]);
@@ -174,8 +193,8 @@ impl Batch {
         let Prepared { chain, end, sectors, .. } = self.prepared;
         assert_eq!(end, self.end, "the chain ends where the records do");
         let layout = FrameLayout::of(end - FRAME_HEADER_LEN);
-        self.block.resize(layout.len);
-        let frame = self.block.bytes_mut();
+        let Buffer::Aligned(mut block) = self.buffer else { unreachable!("a prepared batch is aligned") };
+        let frame = block.bytes_mut();
         let header = FrameHeader {
             log_id,
             sequence: before.sequence,
@@ -195,7 +214,7 @@ impl Batch {
         seal_sectors(frame, layout, &sectors);
         let after =
             Position { offset: before.offset + layout.len as u64, chain, zxid: self.last, sequence: before.sequence };
-        (self.block, after)
+        (block, after)
     }
 }
 
@@ -230,7 +249,8 @@ const SUCCESSOR_LEN_MAX: usize = 1 << 20;
 /// Collects records into a [`Batch`].
 #[derive(Debug)]
 pub struct BatchBuilder {
-    block: BlockBuf,
+    /// The complete records up to `end`, then the header of the next one, and what there is of its payload.
+    bytes: Vec<u8>,
     end: usize,
     records: u32,
     record_len_max: usize,
@@ -254,13 +274,13 @@ impl BatchBuilder {
     /// similar sizes, so the new buffer seldom has to grow.
     #[must_use]
     pub fn successor(&self) -> Self {
-        Self::with_capacity(self.end.next_power_of_two().min(SUCCESSOR_LEN_MAX))
+        Self::with_capacity(self.bytes.len().next_power_of_two().min(SUCCESSOR_LEN_MAX))
     }
 
-    fn with_capacity(bytes: usize) -> Self {
-        let block = BlockBuf::with_capacity(bytes);
-        let (first, last) = (Zxid::ZERO, Zxid::ZERO);
-        Self { block, end: FRAME_HEADER_LEN, records: 0, record_len_max: 0, first, last }
+    fn with_capacity(capacity: usize) -> Self {
+        let mut bytes = Vec::with_capacity(capacity);
+        bytes.extend_from_slice(&[0; RECORD_HEADER_LEN]);
+        Self { bytes, end: 0, records: 0, record_len_max: 0, first: Zxid::ZERO, last: Zxid::ZERO }
     }
 
     /// Adds a record.
@@ -268,25 +288,31 @@ impl BatchBuilder {
     /// # Panics
     /// If `zxid` is not greater than the previous one, or the record exceeds 4 GiB.
     pub fn push(&mut self, zxid: Zxid, payload: &[u8]) {
-        self.push_with(zxid, |record| record.put(payload));
+        self.bytes.reserve(payload.len() + RECORD_HEADER_LEN);
+        self.bytes.extend_from_slice(payload);
+        self.end_record(zxid);
     }
 
-    /// Adds a record. The closure `write` builds the record's payload directly in the batch's buffer.
-    ///
-    /// # Panics
-    /// In the same cases as [`Self::push`].
-    pub fn push_with(&mut self, zxid: Zxid, write: impl FnOnce(&mut RecordWriter<'_>)) {
+    /// Where to append the payload of the next record. The bytes that it has must stay as they are.
+    pub(crate) const fn sink(&mut self) -> &mut Vec<u8> {
+        &mut self.bytes
+    }
+
+    /// What has been appended since the last record.
+    pub(crate) fn next_payload(&self) -> &[u8] {
+        &self.bytes[self.end + RECORD_HEADER_LEN..]
+    }
+
+    /// Makes a record of that payload. Panics like [`Self::push`].
+    pub(crate) fn end_record(&mut self, zxid: Zxid) {
         assert!(zxid > self.last, "record {zxid} pushed after {}", self.last);
-        let start = self.end;
-        reserve(&mut self.block, start + RECORD_HEADER_LEN);
-        let header = &mut self.block.bytes_mut()[start..start + RECORD_HEADER_LEN];
-        header.fill(0);
-        header[record_field::ZXID..].copy_from_slice(&zxid.0.to_be_bytes());
-        self.end += RECORD_HEADER_LEN;
-        write(&mut RecordWriter { block: &mut self.block, end: &mut self.end });
-        let len = self.end - start;
+        let record = &mut self.bytes[self.end..];
+        let len = record.len();
         let payload_len = u32::try_from(len - RECORD_HEADER_LEN).expect("a record of more than 4 GiB");
-        put_u32(self.block.bytes_mut(), start + record_field::LEN, payload_len);
+        put_u32(record, record_field::LEN, payload_len);
+        put_u64(record, record_field::ZXID, zxid.0.cast_unsigned());
+        self.end += len;
+        self.bytes.extend_from_slice(&[0; RECORD_HEADER_LEN]);
         if self.records == 0 {
             self.first = zxid;
         }
@@ -307,7 +333,7 @@ impl BatchBuilder {
 
     /// Bytes of records so far, their headers included.
     pub fn len(&self) -> usize {
-        self.end - FRAME_HEADER_LEN
+        self.end
     }
 
     /// An upper bound for the log space, in bytes, that the batch would use if it were finished now.
@@ -327,32 +353,11 @@ impl BatchBuilder {
             return None;
         }
         let cost = self.cost();
-        let Self { block, end, records, record_len_max, first, last } = self;
-        Some(Batch { block, end, records, record_len_max, first, last, cost, prepared: Prepared::default() })
-    }
-}
-
-/// A writer that appends bytes to the record that is currently being added to a batch.
-#[derive(Debug)]
-pub struct RecordWriter<'a> {
-    block: &'a mut BlockBuf,
-    end: &'a mut usize,
-}
-
-impl RecordWriter<'_> {
-    /// Appends `bytes` to the record, and grows the buffer if necessary.
-    pub fn put(&mut self, bytes: &[u8]) {
-        let end = *self.end + bytes.len();
-        reserve(self.block, end);
-        self.block.bytes_mut()[*self.end..end].copy_from_slice(bytes);
-        *self.end = end;
-    }
-}
-
-/// Makes the buffer hold at least `len` bytes.
-fn reserve(block: &mut BlockBuf, len: usize) {
-    if block.len() < len {
-        block.resize(len.next_multiple_of(BLOCK_LEN));
+        let Self { mut bytes, end, records, record_len_max, first, last } = self;
+        bytes.truncate(end);
+        let buffer = Buffer::Plain(bytes);
+        let end = FRAME_HEADER_LEN + end;
+        Some(Batch { buffer, end, records, record_len_max, first, last, cost, prepared: Prepared::default() })
     }
 }
 
