@@ -7,8 +7,13 @@ const LINE_LEN: usize = 64;
 #[inline(always)]
 pub(super) fn prefetch(start: *const u8, len: usize) {
     // The number of steps does not depend on the address, so it is a constant for most callers.
-    (0..len).step_by(LINE_LEN).for_each(|offset| prefetch_line(start.wrapping_add(offset)));
-    prefetch_line(start.wrapping_add(len.saturating_sub(1)));
+    let mut left = len;
+    while left > LINE_LEN {
+        prefetch_line(start.wrapping_add(left - 1));
+        left -= LINE_LEN;
+    }
+    prefetch_line(start.wrapping_add(left).wrapping_sub(1));
+    prefetch_line(start);
 }
 
 /// Prefetches `value` itself, but not what it points to.

@@ -6,7 +6,7 @@
 //! Blocks are kept only inside [`keeping_spares`], so only the writer's thread has any. [`release_spares`] returns them.
 
 use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::ptr::NonNull;
 
 use super::cache::prefetch;
@@ -17,50 +17,58 @@ const SIZES: usize = 32;
 /// Enough for a batch of about 1,500 small writes.
 const BYTES_MAX: usize = 1 << 20;
 
-struct Spares {
+/// The top of a stack of blocks. The first word of each block links to the one below.
+type Link = Option<NonNull<u8>>;
+
+const _: () = assert!(size_of::<Link>() <= STEP && align_of::<Link>() <= STEP);
+
+/// Releases the spares when its thread ends. With a destructor of their own, each access would have to check its state.
+struct Release;
+
+thread_local! {
     /// The blocks of each size. Each was allocated with the [`layout_of`] its index, and nothing else refers to it.
-    stacks: [Vec<NonNull<u8>>; SIZES],
-    bytes: usize,
-    is_keeping: bool,
+    static STACKS: [Cell<Link>; SIZES] = const { [const { Cell::new(None) }; SIZES] };
+    static BYTES: Cell<usize> = const { Cell::new(0) };
+    /// Blocks are kept while `BYTES` is below this. It is zero outside [`keeping_spares`].
+    static LIMIT: Cell<usize> = const { Cell::new(0) };
+    static RELEASE: Release = const { Release };
 }
 
-thread_local!(static SPARES: RefCell<Spares> = const { RefCell::new(Spares::new()) });
-
-impl Spares {
-    const fn new() -> Self {
-        Self { stacks: [const { Vec::new() }; SIZES], bytes: 0, is_keeping: false }
-    }
-
-    #[inline]
-    fn pop(&mut self, index: usize) -> Option<NonNull<u8>> {
-        let block = self.stacks[index].pop()?;
-        let size = layout_of(index).size();
-        self.bytes -= size;
-        if let Some(next) = self.stacks[index].last() {
-            prefetch(next.as_ptr(), size);
-        }
-        Some(block)
-    }
-
-    /// Returns whether it has taken the block.
-    #[inline]
-    fn push(&mut self, index: usize, block: NonNull<u8>) -> bool {
-        let is_kept = self.is_keeping && self.bytes < BYTES_MAX;
-        if is_kept {
-            self.bytes += layout_of(index).size();
-            self.stacks[index].push(block);
-        }
-        is_kept
-    }
-}
-
-impl Drop for Spares {
+impl Drop for Release {
     fn drop(&mut self) {
-        for (index, stack) in self.stacks.iter().enumerate() {
-            // SAFETY: by the invariant of `stacks`, the block has this layout and no other owner.
-            stack.iter().for_each(|block| unsafe { dealloc(block.as_ptr(), layout_of(index)) });
-        }
+        LIMIT.set(0);
+        release_spares();
     }
+}
+
+#[inline(always)]
+fn pop(index: usize) -> Link {
+    let block = STACKS.with(|stacks| stacks[index].get())?;
+    // SAFETY: `push` has written a link to the block, and nothing else has used the block since.
+    let next = unsafe { block.cast::<Link>().read() };
+    let size = layout_of(index).size();
+    STACKS.with(|stacks| stacks[index].set(next));
+    BYTES.replace(BYTES.get() - size);
+    if let Some(next) = next {
+        prefetch(next.as_ptr(), size);
+    }
+    Some(block)
+}
+
+/// Returns whether it has taken the block.
+///
+/// # Safety
+/// The block was allocated with the [`layout_of`] `index`, and nothing else uses it.
+#[inline(always)]
+unsafe fn push(index: usize, block: NonNull<u8>) -> bool {
+    let is_kept = BYTES.get() < LIMIT.get();
+    if is_kept {
+        BYTES.replace(BYTES.get() + layout_of(index).size());
+        let below = STACKS.with(|stacks| stacks[index].replace(Some(block)));
+        // SAFETY: the caller gives the block up. Its size and alignment are at least `STEP`, which fits a link.
+        unsafe { block.cast::<Link>().write(below) };
+    }
+    is_kept
 }
 
 /// The stack for a small block.
@@ -75,50 +83,56 @@ fn layout_of(index: usize) -> Layout {
 }
 
 /// Returns an uninitialized block that fits `layout`.
-#[inline]
+#[inline(always)]
 pub(super) fn allocate(layout: Layout) -> NonNull<u8> {
     assert!(layout.size() > 0, "a block begins with a version or a count");
     let index = index_of(layout);
-    // The thread's spares are gone while it ends.
-    let spare = index.and_then(|index| SPARES.try_with(|spares| spares.borrow_mut().pop(index)).ok()?);
+    if let Some(index) = index
+        && let Some(block) = pop(index)
+    {
+        return block;
+    }
     // SAFETY: neither layout has the size zero.
-    let block = spare.or_else(|| NonNull::new(unsafe { alloc(index.map_or(layout, layout_of)) }));
-    block.unwrap_or_else(|| handle_alloc_error(layout))
+    NonNull::new(unsafe { alloc(index.map_or(layout, layout_of)) }).unwrap_or_else(|| handle_alloc_error(layout))
 }
 
 /// Frees a block.
 ///
 /// # Safety
 /// [`allocate`] has returned it for the same `layout`, and nothing uses it now or later.
-#[inline]
+#[inline(always)]
 pub(super) unsafe fn free(block: NonNull<u8>, layout: Layout) {
     let index = index_of(layout);
-    if !index.is_some_and(|index| SPARES.try_with(|spares| spares.borrow_mut().push(index, block)) == Ok(true)) {
-        // SAFETY: `allocate` has derived the same layout, and the caller gives the block up.
-        unsafe { dealloc(block.as_ptr(), index.map_or(layout, layout_of)) };
+    // SAFETY: `allocate` has derived the same index and layout, and the caller gives the block up.
+    unsafe {
+        if !index.is_some_and(|index| push(index, block)) {
+            dealloc(block.as_ptr(), index.map_or(layout, layout_of));
+        }
     }
 }
 
 /// Keeps the blocks that `work` frees for this thread's next allocations.
 pub(crate) fn keeping_spares<T>(work: impl FnOnce() -> T) -> T {
-    SPARES.with_borrow_mut(|spares| spares.is_keeping = true);
+    // A thread that is ending could not release them any more.
+    LIMIT.set(RELEASE.try_with(|_| BYTES_MAX).unwrap_or(0));
     let result = work();
-    SPARES.with_borrow_mut(|spares| spares.is_keeping = false);
+    LIMIT.set(0);
     result
 }
 
 /// Returns this thread's spare blocks to the allocator.
 pub(crate) fn release_spares() {
-    let _ = SPARES.try_with(|spares| spares.replace(Spares::new()));
+    for index in 0..SIZES {
+        while let Some(block) = pop(index) {
+            // SAFETY: by the invariant of `stacks`, the block has this layout and no other owner.
+            unsafe { dealloc(block.as_ptr(), layout_of(index)) };
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn spare_bytes() -> usize {
-        SPARES.with_borrow(|spares| spares.bytes)
-    }
 
     #[test]
     fn blocks_of_all_sizes_are_reused_within_the_limit() {
@@ -126,7 +140,7 @@ mod tests {
             || (1..300).cycle().take(20_000).map(|size| Layout::from_size_align(size, 1 << (size % 5)).unwrap());
         for round in 0..3 {
             let blocks: Vec<_> = layouts().map(allocate).collect();
-            assert_eq!(spare_bytes(), 0, "round {round} has used them");
+            assert_eq!(BYTES.get(), 0, "round {round} has used them");
             for (block, layout) in blocks.iter().zip(layouts()) {
                 assert!(block.addr().get().is_multiple_of(layout.align()));
                 // SAFETY: the block has at least this size.
@@ -139,9 +153,9 @@ mod tests {
             } else {
                 keeping_spares(free_all)
             }
-            assert_eq!((BYTES_MAX..BYTES_MAX + SIZES * STEP).contains(&spare_bytes()), round > 0);
+            assert_eq!((BYTES_MAX..BYTES_MAX + SIZES * STEP).contains(&BYTES.get()), round > 0);
         }
         release_spares();
-        assert_eq!(spare_bytes(), 0);
+        assert_eq!(BYTES.get(), 0);
     }
 }
