@@ -19,26 +19,31 @@ impl<E: Entry> Map<E> {
     pub(crate) fn prefetch(&self, hashes: &[u64]) {
         let hashes = &hashes[..hashes.len().min(AHEAD_MAX)];
         let mut slots = [self.root; AHEAD_MAX];
-        let (mut shift, mut is_through) = (0, false);
-        while !is_through {
-            is_through = true;
+        let mut shift = 0;
+        let mut has_branches = true;
+        while has_branches {
+            has_branches = false;
             for (slot, hash) in slots.iter_mut().zip(hashes) {
-                // SAFETY: the node is reachable from this map's root, so it stays alive and unchanged while the map is
-                // borrowed.
-                *slot = unsafe {
-                    match slot.child() {
-                        Child::Branch(branch) => branch.as_ref().slots[digit(hash >> shift, 0)],
-                        Child::Bucket(bucket) => {
-                            let found = bucket.slots().iter().find(|leaf| leaf.extra() == tag(*hash));
-                            found.copied().unwrap_or(Slot::EMPTY)
-                        }
-                        Child::Leaf(_) | Child::Empty => continue,
-                    }
-                };
-                slot.prefetch::<E>();
-                is_through = false;
+                let Some(branch) = slot.as_branch() else { continue };
+                // SAFETY: the branch is reachable from this map's root, so it stays alive and unchanged while the map
+                // is borrowed.
+                *slot = unsafe { branch.as_ref() }.slots[digit(hash >> shift, 0)];
+                has_branches |= slot.as_branch().is_some();
+                // The few children of the root are in the cache.
+                if shift > 0 {
+                    slot.prefetch::<E>();
+                }
             }
             shift += FANOUT.trailing_zeros();
+        }
+        for (slot, hash) in slots.iter_mut().zip(hashes) {
+            let Child::Bucket(bucket) = slot.child() else { continue };
+            // SAFETY: as above, for a bucket.
+            let leaves = unsafe { bucket.slots() };
+            if let Some(leaf) = leaves.iter().find(|leaf| leaf.extra() == tag(*hash)) {
+                *slot = *leaf;
+                slot.prefetch::<E>();
+            }
         }
         for (slot, hash) in slots.iter().zip(hashes) {
             if let Child::Leaf(leaf) = slot.child()

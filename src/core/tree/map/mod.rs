@@ -273,6 +273,7 @@ impl<E: Entry> Map<E> {
     }
 
     /// Descends to the position of `key` and records the visited branches in `trail`.
+    #[inline(always)]
     fn find(&self, current: u64, trail: &mut Trail, key: &E::Key) -> KeyPosition<E> {
         let hash = trail.hash;
         let mut slot = self.root;
@@ -370,22 +371,16 @@ impl<E: Entry> Map<E> {
     /// leaves left, a single bucket with those leaves replaces the branch.
     fn put_less(&mut self, heap: &mut Heap, trail: &mut Trail, mut new: Slot) {
         while let Some((branch, index)) = trail.pop() {
-            // SAFETY: as in `put`. If a branch is replaced with a bucket, the branch is retired and its leaves move to
-            // that bucket.
+            // SAFETY: the branch is reachable from this map's root, so it is alive. If it is replaced with a bucket, it
+            // is retired and its leaves move to that bucket. The next iteration replaces the only reference to it.
             unsafe {
-                let own = branch.as_ref().version == heap.current();
+                let Some(weight) = branch.as_ref().weight_to_join(index, new) else {
+                    trail.push(branch);
+                    return self.put(heap, trail, new);
+                };
                 let mut slots = branch.as_ref().slots;
                 slots[index] = new;
-                let weight: usize = slots.iter().map(|slot| slot.weight()).sum();
-                if weight > BUCKET_JOIN {
-                    if own {
-                        (*branch.as_ptr()).slots[index] = new;
-                        return;
-                    }
-                    new = heap.new_branch(&slots);
-                } else {
-                    new = heap.join(&slots, weight);
-                }
+                new = heap.join(&slots, weight);
                 heap.retire(Node::branch(branch).in_part(trail.part::<E>()));
             }
         }
@@ -446,6 +441,7 @@ impl Heap {
         Slot::branch(branch)
     }
 
+    #[inline(always)]
     fn new_bucket(&mut self, slots: &[Slot], cap: usize) -> Bucket {
         let version = self.current();
         let bucket = Bucket::allocate(version, slots, cap);

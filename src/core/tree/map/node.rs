@@ -106,6 +106,7 @@ pub(super) struct Slot(*mut u8);
 impl Slot {
     pub(super) const EMPTY: Self = Self(ptr::null_mut());
 
+    #[inline(always)]
     fn new(node: *mut u8, kind: usize, extra: u16) -> Self {
         assert!(node.addr() & !ADDRESS_MASK == 0, "the allocator gave an address beyond 48 bits: {node:p}");
         Self(node.map_addr(|address| address | kind | (extra as usize) << TAG_SHIFT))
@@ -117,6 +118,7 @@ impl Slot {
 
     /// # Safety
     /// The bucket is alive.
+    #[inline(always)]
     pub(super) unsafe fn bucket(bucket: Bucket) -> Self {
         // SAFETY: the caller guarantees that the bucket is alive.
         let len = unsafe { bucket.len() };
@@ -127,15 +129,23 @@ impl Slot {
         Self::new(branch.as_ptr().cast(), BRANCH, 0)
     }
 
+    /// The branch that this slot points to, if any. A search takes this step most often.
+    #[inline(always)]
+    pub(super) fn as_branch(self) -> Option<NonNull<Branch>> {
+        let node = self.0.wrapping_byte_sub(BRANCH);
+        // SAFETY: only `Slot::branch` makes a slot of this kind. It adds nothing but the kind to a non-null address.
+        (node.addr() & KIND_MASK == 0).then(|| unsafe { NonNull::new_unchecked(node.cast()) })
+    }
+
     #[inline(always)]
     pub(super) fn child(self) -> Child {
-        let Some(node) = NonNull::new(self.0.map_addr(|address| address & ADDRESS_MASK)) else {
-            return Child::Empty;
-        };
-        match self.0.addr() & KIND_MASK {
-            LEAF => Child::Leaf(node),
-            BUCKET => Child::Bucket(Bucket(node.cast())),
-            _ => Child::Branch(node.cast()),
+        if let Some(branch) = self.as_branch() {
+            return Child::Branch(branch);
+        }
+        match NonNull::new(self.0.map_addr(|address| address & ADDRESS_MASK)) {
+            None => Child::Empty,
+            Some(node) if self.0.addr() & KIND_MASK == LEAF => Child::Leaf(node),
+            Some(node) => Child::Bucket(Bucket(node.cast())),
         }
     }
 
@@ -147,7 +157,10 @@ impl Slot {
             Child::Leaf(leaf) => prefetch(leaf.as_ptr(), size_of::<Leaf<E>>()),
             Child::Branch(branch) => prefetch(branch.as_ptr().cast(), size_of::<Branch>()),
             Child::Bucket(bucket) => {
-                prefetch(bucket.node().as_ptr(), size_of::<BucketHead>() + self.weight() * size_of::<Self>());
+                prefetch(
+                    bucket.node().as_ptr(),
+                    size_of::<BucketHead>() + usize::from(self.extra()) * size_of::<Self>(),
+                );
             }
         }
     }
@@ -200,6 +213,13 @@ impl Branch {
         unsafe { node.write(Self { version, slots: *slots }) };
         node
     }
+
+    /// The number of leaves if the slot at `index` becomes `new`. `None` if they are too many to join into a bucket.
+    #[inline]
+    pub(super) fn weight_to_join(&self, index: usize, new: Slot) -> Option<usize> {
+        let mut others = self.slots.iter().enumerate().filter(|(at, _)| *at != index);
+        others.try_fold(new.weight(), |sum, (_, slot)| Some(sum + slot.weight()).filter(|sum| *sum <= BUCKET_JOIN))
+    }
 }
 
 #[repr(C)]
@@ -217,7 +237,7 @@ pub(super) struct Bucket(NonNull<BucketHead>);
 impl Bucket {
     /// Allocates a bucket that holds `slots`, and has space for at least `cap` leaves. Buckets come in only a few
     /// sizes, so freed buckets are easy to reuse. Each size fills a size class of the usual allocators exactly.
-    #[inline]
+    #[inline(always)]
     pub(super) fn allocate(version: u64, slots: &[Slot], cap: usize) -> Self {
         assert!(slots.len() <= cap, "a bucket has space for its leaves");
         // The sizes are 2, 6, 10 and so on. A bucket exceeds `BUCKET_SPLIT` only if the hashes of its keys collide.
@@ -419,8 +439,8 @@ impl Node {
 
     #[inline(always)]
     fn address(self) -> NonNull<u8> {
-        let address = self.address.as_ptr().map_addr(|address| address & ADDRESS_MASK);
-        NonNull::new(address).expect("a node's address is not null")
+        // SAFETY: the mask removes only the part, and leaves the address of a live node, which is not null.
+        unsafe { NonNull::new_unchecked(self.address.as_ptr().map_addr(|address| address & ADDRESS_MASK)) }
     }
 
     pub(super) fn bucket(bucket: Bucket) -> Self {
