@@ -185,6 +185,8 @@ pub(super) struct Interner {
     /// The number of znodes per ACL id. Zero means that the id is free.
     uses: Vec<u64>,
     free: Vec<AclId>,
+    /// The id that was found last. Most znodes get the same ACL as the one before.
+    last: u32,
     /// Whether any ACL so far has kept somebody from reading.
     pub(super) has_had_closed: bool,
     pub(super) replaced: Option<ReplacedAcl>,
@@ -215,8 +217,11 @@ impl Interner {
         if list.is_null() {
             return AclId::OPEN;
         }
-        if let Some(&id) = self.ids.get(list.as_bytes()) {
+        let is_used = self.uses.get(self.last as usize).is_some_and(|uses| *uses > 0);
+        let last = Some(AclId(self.last)).filter(|last| is_used && table.get(*last).list.as_bytes() == list.as_bytes());
+        if let Some(id) = last.or_else(|| self.ids.get(list.as_bytes()).copied()) {
             self.uses[id.0 as usize] += 1;
+            self.last = id.0;
             return id;
         }
         let id = self.free.pop().unwrap_or_else(|| {

@@ -22,6 +22,8 @@ pub const HISTORY_INTERVAL: i64 = 128;
 pub const HISTORY_MAX: usize = 1024;
 /// The bytes of a stat that a digest covers.
 const STAT_LEN: usize = 60;
+/// A path and data of this length are copied in front of the stat, because one pass over all is faster than three.
+const JOINED_BYTES_MAX: usize = 196;
 /// Hashing this much data again is faster than combining two CRCs.
 const REHASHED_BYTES_MAX: usize = 1024;
 
@@ -74,13 +76,22 @@ pub(super) fn is_excluded(path: &str) -> bool {
 /// A znode's digest. The root's path is hashed as "".
 #[inline]
 pub(super) fn node_digest(path: &str, data: Option<&[u8]>, stat: &StatPersisted) -> u32 {
-    let stat = encode(stat);
+    let path = if path == "/" { &[] } else { path.as_bytes() };
+    let data = data.unwrap_or_default();
     let mut hasher = Hasher::new();
-    if path != "/" {
-        hasher.update(path.as_bytes());
+    if path.len() + data.len() <= JOINED_BYTES_MAX {
+        let mut joined = [0; JOINED_BYTES_MAX + STAT_LEN];
+        let (front, back) = joined.split_at_mut(JOINED_BYTES_MAX);
+        let start = front.len() - data.len() - path.len();
+        front[start..][..path.len()].copy_from_slice(path);
+        front[start + path.len()..].copy_from_slice(data);
+        back.copy_from_slice(&encode(stat));
+        hasher.update(&joined[start..]);
+    } else {
+        hasher.update(path);
+        hasher.update(data);
+        hasher.update(&encode(stat));
     }
-    hasher.update(data.unwrap_or_default());
-    hasher.update(&stat);
     hasher.finalize()
 }
 
@@ -188,6 +199,11 @@ mod tests {
         for data in [&b"data"[..], &[7; REHASHED_BYTES_MAX + 1]] {
             let digest = |path| node_digest(path, Some(data), &stat);
             assert_eq!(to_ascii(digest("/ä/b€"), "/ä/b€", data, &stat), digest("/?/b?"));
+        }
+        for len in 0..2 * JOINED_BYTES_MAX {
+            let data = Vec::from_iter((0..len).map(|at| at as u8));
+            let whole = [b"/a", &data[..], &encode(&stat)].concat();
+            assert_eq!(node_digest("/a", Some(&data), &stat), crc32fast::hash(&whole), "{len} bytes");
         }
         assert_eq!(node_digest("/", None, &stat), node_digest("", None, &stat), "the root counts as the empty path");
         assert!(is_excluded("/zookeeper/config") && !is_excluded("/zookeeper") && !is_excluded("/zookeeper2"));

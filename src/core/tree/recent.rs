@@ -77,7 +77,7 @@ impl Chunk {
         has_words && self.acls < self.store.acls.len()
     }
 
-    #[inline]
+    #[inline(always)]
     fn push(&mut self, zxid: Zxid, path: &str, deleted: Option<&Arc<AclEntry>>) {
         let acl = deleted.map_or(0, |acl| self.add_acl(acl));
         let words = &self.store.words[self.words..][..words_of(path.len())];
@@ -86,7 +86,8 @@ impl Chunk {
         let (whole, rest) = path.as_bytes().as_chunks();
         text.iter().zip(whole).for_each(|(word, bytes)| word.store(u64::from_be_bytes(*bytes), Relaxed));
         if let Some(word) = text.get(whole.len()) {
-            let bytes = rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            let join = || rest.iter().fold(0, |word, byte| word << 8 | u64::from(*byte));
+            let bytes = path.as_bytes().last_chunk().map_or_else(join, |last| u64::from_be_bytes(*last));
             word.store(bytes << (8 * (WORD_BYTES - rest.len())), Relaxed);
         }
         zxid_word.store(zxid.0.cast_unsigned(), Relaxed);

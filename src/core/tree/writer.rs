@@ -30,7 +30,7 @@ use crate::wire::error_code::ErrorCode;
 use crate::wire::op::OpCode;
 use crate::wire::session_key::{KeyChange, SessionKey};
 use crate::wire::stat::Stat;
-use crate::wire::txn::{CreateKind, CreateTxn, Txn, TxnHeader};
+use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn, TxnHeader};
 use crate::wire::watch_event::EventType;
 
 /// Limits the time that the tree spends on freeing memory at the end of a batch. When an edit replaces a map node, the
@@ -369,31 +369,7 @@ impl Tree {
         let mut applied = Applied { err: ErrorCode::OK, stat: None, subs: Vec::new() };
         let first_change = changes.len();
         if let Txn::Multi(subs) = txn {
-            applied.subs.reserve_exact(subs.len());
-            let failed = subs.iter().any(|sub| sub.op == OpCode::ERROR);
-            let mut behind_error = false;
-            for (index, sub) in subs.iter().enumerate() {
-                if index.is_multiple_of(AHEAD_MAX) {
-                    self.head.prefetch_multi(&subs[index..]);
-                }
-                if !is_of_multi(sub.op, &sub.txn) {
-                    // This operation is not allowed in a multi. Like Apache, skip it and all later operations, and
-                    // treat the multi as applied.
-                    break;
-                }
-                behind_error |= sub.op == OpCode::ERROR;
-                let outcome = if failed && sub.op != OpCode::ERROR {
-                    Err(if behind_error { ErrorCode::RUNTIME_INCONSISTENCY } else { ErrorCode::OK })
-                } else {
-                    self.apply_one(&TxnHeader { op: sub.op, ..*header }, &sub.txn, changes)
-                };
-                let op = if failed { OpCode::ERROR } else { sub.op };
-                let (err, stat) = split_outcome(outcome);
-                if applied.err == ErrorCode::OK {
-                    applied.err = err;
-                }
-                applied.subs.push(AppliedSub { op, err, stat });
-            }
+            self.apply_multi(header, subs, changes, &mut applied);
         } else {
             let (err, stat) = split_outcome(self.apply_one(header, txn, changes));
             (applied.err, applied.stat) = (err, stat.filter(|_| header.op != OpCode::CREATE));
@@ -411,6 +387,41 @@ impl Tree {
             }
         }
         applied
+    }
+
+    #[inline(never)]
+    fn apply_multi(
+        &mut self,
+        header: &TxnHeader,
+        subs: &[SubTxn<'_>],
+        changes: &mut Vec<Change>,
+        applied: &mut Applied,
+    ) {
+        applied.subs.reserve_exact(subs.len());
+        let failed = subs.iter().any(|sub| sub.op == OpCode::ERROR);
+        let mut behind_error = false;
+        for (index, sub) in subs.iter().enumerate() {
+            if index.is_multiple_of(AHEAD_MAX) {
+                self.head.prefetch_multi(&subs[index..]);
+            }
+            if !is_of_multi(sub.op, &sub.txn) {
+                // This operation is not allowed in a multi. Like Apache, skip it and all later operations, and
+                // treat the multi as applied.
+                break;
+            }
+            behind_error |= sub.op == OpCode::ERROR;
+            let outcome = if failed && sub.op != OpCode::ERROR {
+                Err(if behind_error { ErrorCode::RUNTIME_INCONSISTENCY } else { ErrorCode::OK })
+            } else {
+                self.apply_one(&TxnHeader { op: sub.op, ..*header }, &sub.txn, changes)
+            };
+            let op = if failed { OpCode::ERROR } else { sub.op };
+            let (err, stat) = split_outcome(outcome);
+            if applied.err == ErrorCode::OK {
+                applied.err = err;
+            }
+            applied.subs.push(AppliedSub { op, err, stat });
+        }
     }
 
     /// Replaces the recent changes of a tree that was just loaded.
@@ -435,6 +446,7 @@ impl Tree {
         };
     }
 
+    #[inline(always)]
     fn apply_one(&mut self, header: &TxnHeader, txn: &Txn<'_>, changes: &mut Vec<Change>) -> Outcome {
         let (zxid, time) = (header.zxid, header.time);
         let outcome = match txn {
@@ -468,6 +480,7 @@ impl Tree {
         outcome.inspect_err(|_| self.note_gap(zxid))
     }
 
+    #[inline(never)]
     fn create(
         &mut self,
         create: &CreateTxn<'_>,
@@ -481,7 +494,8 @@ impl Tree {
         let parent = head.nodes.get_mut(&mut self.heap, parent_path).ok_or(ErrorCode::NO_NODE)?;
         let path: SharedStr = (&*create.path).into();
         let was_nearly_full = parent.is_nearly_full();
-        let Some(is_first) = parent.children.list(&mut self.heap, &path, || self.subtrees.open(parent_path)) else {
+        let Some(is_first) = parent.children.list(&mut self.heap, &path, name, || self.subtrees.open(parent_path))
+        else {
             // The existing znode may come from a fuzzy snapshot, and its ACL may be missing from that snapshot's ACL
             // table. To repair this, give the znode the ACL that this transaction carries.
             self.replace_acl(&create.path, &create.acl);
@@ -714,9 +728,9 @@ impl Tree {
     /// Adds the znode at `path` to its parent's children. Use this only for a znode with empty data, because the
     /// ancestors' totals count its data as 0 bytes. Does nothing if the parent does not exist.
     fn list_child(&mut self, path: SharedStr) {
-        let Some((parent_path, _)) = split_path(&path) else { return };
+        let Some((parent_path, name)) = split_path(&path) else { return };
         let Some(parent) = self.head.nodes.get_mut(&mut self.heap, parent_path) else { return };
-        let listed = parent.children.list(&mut self.heap, &path, || self.subtrees.open(parent_path));
+        let listed = parent.children.list(&mut self.heap, &path, name, || self.subtrees.open(parent_path));
         let is_first = listed.expect("the child was missing");
         let subtree = parent.children.subtree();
         self.count_child(parent_path, subtree, is_first, Usage::of_znode(&path, 0));
@@ -788,7 +802,14 @@ impl Tree {
 
     /// Adds `count` znodes and `bytes` bytes to the usage of the nearest quota that covers `path`. Both may be
     /// negative.
+    #[inline(always)]
     fn count_usage(&mut self, path: &str, count: i64, bytes: i64) {
+        if !self.head.quotas.is_empty() {
+            self.add_to_quota(path, count, bytes);
+        }
+    }
+
+    fn add_to_quota(&mut self, path: &str, count: i64, bytes: i64) {
         if let Some(subject) = self.head.quota_for(path) {
             let stats_path = stats_path(subject);
             let Some(znode) = self.head.znode(&stats_path) else { return };

@@ -12,7 +12,7 @@ use super::ephemeral_type::{self, OwnerKind, OwnerOptions};
 use super::map::{AHEAD_MAX, CopyOnWrite, Entry, Heap, Map, Nested, SharedBytes, SharedStr, hash_bytes, hash_str};
 use super::stat::{PackedStat, StatPersisted};
 use crate::ids::SessionId;
-use crate::wire::path::last_slash;
+use crate::wire::path::{is_ascii, last_slash};
 use crate::wire::stat::Stat;
 
 /// What a name or path costs in a list, besides its text.
@@ -93,7 +93,7 @@ impl Znode {
     ) -> Self {
         let is_digested = options.digest_enabled && !digest::is_excluded(&path);
         let kind = OwnerKind::of(stat.ephemeral_owner, options.owners);
-        let marks = Marks::new(acl, kind, is_digested, path.is_ascii());
+        let marks = Marks::new(acl, kind, is_digested, is_ascii(&path));
         let mut znode = Self { path, data, children: Children::default(), stat: stat.into(), marks, crc: 0 };
         znode.hash_all();
         znode
@@ -225,7 +225,7 @@ impl Znode {
     }
 
     /// Replaces the stat, and keeps `sum` of all digests up to date.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_stat(&mut self, stat: StatPersisted, sum: &mut digest::Sum) {
         *sum = sum.wrapping_sub(self.digest());
         if self.marks.is_digested() {
@@ -236,14 +236,14 @@ impl Znode {
     }
 
     /// Like [`CopyOnWrite::copy_on_write`], for a caller that then calls [`Self::set_data`].
-    #[inline]
+    #[inline(always)]
     pub(super) fn copy_without_data(&self) -> Self {
         Self { path: self.path.clone(), data: None, children: self.children.share(), ..*self }
     }
 
     /// Replaces the data and the stat. New data of the same length overwrites the old bytes in place, unless another tree
     /// version still uses them.
-    #[inline]
+    #[inline(always)]
     pub(super) fn set_data(&mut self, data: Option<&[u8]>, stat: StatPersisted) {
         let in_place = match (self.data.as_mut().and_then(SharedBytes::get_mut), data) {
             (Some(present), Some(data)) if present.len() == data.len() => {
@@ -337,10 +337,16 @@ impl Children {
     ///
     /// A parent with children needs counters for the number and size of its descendants. So for the first child, this
     /// function calls `open` to allocate those counters.
-    pub(super) fn list(&mut self, heap: &mut Heap, path: &SharedStr, open: impl FnOnce() -> SubtreeId) -> Option<bool> {
+    pub(super) fn list(
+        &mut self,
+        heap: &mut Heap,
+        path: &SharedStr,
+        name: &str,
+        open: impl FnOnce() -> SubtreeId,
+    ) -> Option<bool> {
+        debug_assert_eq!(name, name_in(path));
         let (names, subtree, list_bytes) = &mut **self.0.get_or_insert_default();
         let is_first = names.is_empty();
-        let name = name_in(path);
         let place = names.place(heap, name);
         if place.entry().is_some() {
             return None;

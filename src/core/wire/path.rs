@@ -22,17 +22,35 @@ pub fn is_valid(path: &str) -> bool {
 }
 
 /// A quick proof that a path with a leading slash is valid: it is printable ASCII, and no name is empty or begins with a dot.
-/// Every write needs it. A fold over a fixed length has no branch, so the compiler checks all its bytes at once.
+/// Every write needs it. A loop over a fixed length has no branch, so the compiler checks all its bytes at once.
 #[inline]
 fn is_plain(bytes: &[u8]) -> bool {
-    let is_block_plain = |block: &[u8; 17]| {
-        (0..16).fold(true, |all, at| {
-            let (byte, next) = (block[at], block[at + 1]);
-            all & matches!(next, b' '..=b'~') & !((byte == b'/') & matches!(next, b'.' | b'/'))
-        })
+    let mut all = [true; 16];
+    let mut check = |block: &[u8; 17]| {
+        for (at, all) in all.iter_mut().enumerate() {
+            let next = block[at + 1];
+            *all &= (next.cast_signed() >= b' '.cast_signed())
+                & (next != 0x7f)
+                & !((block[at] == b'/') & (next | 1 == b'/'));
+        }
     };
-    bytes.last_chunk().is_some_and(|last| last[16] != b'/' && is_block_plain(last))
-        && (0..bytes.len()).step_by(16).map_while(|at| bytes[at..].first_chunk()).all(is_block_plain)
+    let Some(last) = bytes.last_chunk().filter(|last: &&[u8; 17]| last[16] != b'/') else { return false };
+    check(last);
+    let mut rest = bytes;
+    while let Some(block) = rest.first_chunk() {
+        check(block);
+        rest = &rest[16..];
+    }
+    all == [true; 16]
+}
+
+/// Like [`str::is_ascii`], which checks the end of a path byte by byte.
+#[inline]
+pub(crate) fn is_ascii(path: &str) -> bool {
+    const HIGH_BITS: u128 = u128::MAX / 0xff * 0x80;
+    let Some(last) = path.as_bytes().last_chunk() else { return path.is_ascii() };
+    let blocks = path.as_bytes().as_chunks().0.iter();
+    blocks.fold(u128::from_be_bytes(*last), |all, block| all | u128::from_be_bytes(*block)) & HIGH_BITS == 0
 }
 
 /// The position of the last slash. Most names are so short that a call of `memrchr` would cost more than the search.
@@ -129,6 +147,7 @@ mod tests {
             for middle in ["a", "/", "//", "/.", "/./", "/..", "\0", "\u{7f}", "\u{80}", "ü"] {
                 let path = format!("/{}{middle}{}", "a".repeat(before), "a".repeat(after));
                 assert_eq!(is_valid(&path), first_bad_name(&path).is_none(), "{path:?}");
+                assert_eq!(is_ascii(&path), path.is_ascii(), "{path:?}");
             }
         }
     }
