@@ -222,7 +222,7 @@ impl Pipeline {
         // not store that as the session's owner, because a placeholder cannot be notified when the session ends.
         let owner = Some(request.owner).filter(|owner| *owner != Owner::MOVED);
         self.sessions.create(header.zxid, request.session, timeout_ms, owner, mono);
-        self.commit(header, Txn::CreateSession { timeout_ms }, sink);
+        self.commit(header, &Txn::CreateSession { timeout_ms }, sink);
         self.logged(header, ErrorCode::OK)
     }
 

@@ -113,6 +113,7 @@ impl Pipeline {
     }
 
     /// Whether `session` is a local session of this server.
+    #[inline]
     pub fn is_local(&self, session: SessionId) -> bool {
         self.local.is_live(session)
     }
@@ -262,7 +263,7 @@ impl Pipeline {
         self.awaited.remove(&session);
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
         self.sessions.create(header.zxid, session, timeout_ms, Some(owner), mono);
-        self.commit(header, Txn::CreateSession { timeout_ms }, sink);
+        self.commit(header, &Txn::CreateSession { timeout_ms }, sink);
         self.logged(header, ErrorCode::OK)
     }
 

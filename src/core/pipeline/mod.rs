@@ -93,7 +93,7 @@ use crate::wire::op::{Class, OpCode};
 use crate::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest, decode_path};
 use crate::wire::response::{put_header_reply, put_reply};
 use crate::wire::stat::Stat;
-use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
+use crate::wire::txn::{SubTxn, Txn, TxnDigest, TxnHeader, put_record};
 
 /// Settings for validating writes. The tree has its own options (`digest.enabled`, extended types). A setting that
 /// appears both here and in the tree's options must have the same value in both.
@@ -188,7 +188,7 @@ pub struct Request<'a> {
 /// Output buffers for one write. The pipeline appends to all three.
 #[derive(Debug)]
 pub struct Sink<'a> {
-    /// Receives one encoded [`TxnRecord`] if [`Done::logged`] is set.
+    /// Receives one encoded [`TxnRecord`](crate::wire::txn::TxnRecord) if [`Done::logged`] is set.
     pub log: &'a mut Vec<u8>,
     /// The reply: one frame, or nothing.
     pub reply: &'a mut Vec<u8>,
@@ -444,7 +444,7 @@ impl Pipeline {
         let header = self.next_header(now, session, 0, OpCode::CREATE_SESSION);
         self.sessions.create(header.zxid, session, timeout_ms, Some(owner), mono);
         let start = sink.log.len();
-        self.commit(header, Txn::CreateSession { timeout_ms }, sink);
+        self.commit(header, &Txn::CreateSession { timeout_ms }, sink);
         if let Some(key) = first_key {
             key.append_to(sink.log, start);
         }
@@ -486,7 +486,7 @@ impl Pipeline {
         let header = self.next_header(now, SessionId::NONE, 0, OpCode::DELETE_CONTAINER);
         match prepared {
             Ok(txn) => {
-                self.commit(header, txn, sink);
+                self.commit(header, &txn, sink);
                 self.logged(header, ErrorCode::OK)
             }
             Err(err) => self.commit_error(header, err, sink),
@@ -518,7 +518,7 @@ impl Pipeline {
             self.report(request, &limit);
         }
         let txn = match prepared {
-            Ok(txn) => txn,
+            Ok(ref txn) => txn,
             Err(NotPrepared::Undecodable) if is_awaited => {
                 let header = self.next_header(now, request.session, request.xid.0, request.op);
                 return self.commit_error_and_reply(header, ErrorCode::MARSHALLING_ERROR, request.xid, sink);
@@ -533,15 +533,15 @@ impl Pipeline {
             }
         };
         let header = self.next_header(now, request.session, request.xid.0, request.op);
-        let created_path = match &txn {
-            Txn::Create(create) => create.path.clone(),
-            _ => Cow::Borrowed(""),
+        let created_path = match txn {
+            Txn::Create(create) => &*create.path,
+            _ => "",
         };
         let applied = self.commit(header, txn, sink);
         put_reply(sink.reply, request.xid, header.zxid, |out| match request.op {
-            OpCode::CREATE => out.put_ustring(&created_path),
+            OpCode::CREATE => out.put_ustring(created_path),
             OpCode::CREATE2 | OpCode::CREATE_CONTAINER | OpCode::CREATE_TTL => {
-                out.put_ustring(&created_path);
+                out.put_ustring(created_path);
                 stat_of(applied.stat).encode(out);
             }
             OpCode::SET_DATA | OpCode::SET_ACL => stat_of(applied.stat).encode(out),
@@ -601,7 +601,7 @@ impl Pipeline {
             self.logged(header, ErrorCode::OK)
         };
         // Unlike an error transaction, a failed multi is logged with a digest.
-        self.append_record(TxnRecord { header, txn, digest: self.digest() }, sink);
+        put_record(sink.log, &header, &txn, self.digest());
         done
     }
 
@@ -639,7 +639,7 @@ impl Pipeline {
             paths.sort_unstable();
             paths
         });
-        self.commit(header, Txn::CloseSession { paths }, sink);
+        self.commit(header, &Txn::CloseSession { paths }, sink);
         let ended = self.sessions.close(header.zxid, session);
         self.awaited.remove(&session);
         Done { ended, ..self.logged(header, ErrorCode::OK) }
@@ -654,13 +654,13 @@ impl Pipeline {
     }
 
     /// Applies and logs a validated transaction.
-    fn commit(&mut self, header: TxnHeader, txn: Txn<'_>, sink: &mut Sink<'_>) -> Applied {
-        let applied = self.apply(header, &txn, sink);
+    fn commit(&mut self, header: TxnHeader, txn: &Txn<'_>, sink: &mut Sink<'_>) -> Applied {
+        let applied = self.apply(header, txn, sink);
         // Omit the digest if a closeSession record has no path list. The digest would take the place of the list, so
         // Apache would parse it as paths.
         let is_bare = matches!(txn, Txn::CloseSession { paths: None });
         let digest = if is_bare { None } else { self.digest() };
-        self.append_record(TxnRecord { header, txn, digest }, sink);
+        put_record(sink.log, &header, txn, digest);
         applied
     }
 
@@ -681,7 +681,7 @@ impl Pipeline {
         let header = TxnHeader { op: OpCode::ERROR, ..header };
         let txn = Txn::Error { err };
         self.tree.apply(&header, &txn, sink.changes);
-        self.append_record(TxnRecord { header, txn, digest: None }, sink);
+        put_record(sink.log, &header, &txn, None);
         self.logged(header, err)
     }
 
@@ -694,10 +694,6 @@ impl Pipeline {
         }
         put_header_reply(sink.reply, xid, header.zxid, err);
         done
-    }
-
-    fn append_record(&self, record: TxnRecord<'_>, sink: &mut Sink<'_>) {
-        record.encode(sink.log);
     }
 
     fn digest(&self) -> Option<TxnDigest> {
@@ -779,6 +775,7 @@ impl From<ErrorCode> for NotPrepared {
     }
 }
 
+#[inline(always)]
 fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result<Txn<'a>, NotPrepared> {
     let mut body = Reader::new(body);
     let txn = match op {

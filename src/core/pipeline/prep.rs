@@ -13,6 +13,7 @@ mod keeper;
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::{BTreeSet, HashMap};
+use std::fmt::Write as _;
 use std::sync::Arc;
 
 use foldhash::fast::FixedState;
@@ -37,6 +38,9 @@ use crate::wire::op::OpCode;
 use crate::wire::path::is_valid as is_valid_path;
 use crate::wire::request::{CreateRequest, PathVersionRequest, SameZnode, SetAclRequest, SetDataRequest};
 use crate::wire::txn::{CreateKind, CreateTxn, SubTxn, Txn};
+
+/// The overlay of a multi begins with space for this many parents.
+const PARENTS_EXPECTED_MAX: usize = 16;
 
 /// The results of the session checks.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -165,8 +169,10 @@ impl<'p> Prep<'p> {
         request_len: usize,
     ) -> Result<Vec<SubTxn<'a>>, FailedMulti<'a>> {
         let is_recursive = |op: &&MultiOp<'_>| matches!(op, MultiOp::KeeperWrite(KeeperWrite::RemoveRecursive(_)));
+        // A create or a delete also changes its parent. In a long multi, most share that.
+        let capacity = ops.len() + ops.len().min(PARENTS_EXPECTED_MAX);
         self.pending = Some(Box::new(Overlay {
-            znodes: HashMap::with_capacity_and_hasher(ops.len(), FixedState::with_seed(self.view.hash(b""))),
+            znodes: HashMap::with_capacity_and_hasher(capacity, FixedState::with_seed(self.view.hash(b""))),
             sorted: BTreeSet::new(),
             recursive_deletes_left: ops.iter().filter(is_recursive).count(),
         }));
@@ -324,6 +330,7 @@ impl<'p> Prep<'p> {
     }
 
     /// Validates a `setData` request and turns it into a transaction.
+    #[inline(always)]
     pub(super) fn set_data<'a>(&mut self, request: &SetDataRequest<'a>) -> Result<Txn<'a>, ErrorCode> {
         self.session_state.any?;
         if !is_valid_path(&request.path) {
@@ -421,6 +428,7 @@ impl<'p> Prep<'p> {
     }
 
     /// Checks that memory and quotas allow an additional znode or this data.
+    #[inline(always)]
     fn check_limits(&self, path: &str, count: i64, data: Option<&[u8]>, len_before: usize) -> Result<(), ErrorCode> {
         if !crate::tree::quota::accepts(path, data) {
             return Err(ErrorCode::BAD_ARGUMENTS);
@@ -437,6 +445,7 @@ impl<'p> Prep<'p> {
     }
 
     /// Looks up a znode, including the effects of earlier operations in the multi.
+    #[inline(always)]
     fn lookup(&self, path: &str) -> Option<ZnodeState<'_>> {
         if let Some(pending) = &self.pending
             && let Some(znode) = pending.znodes.get(path)
@@ -478,7 +487,10 @@ impl<'p> Prep<'p> {
 /// The name of a sequential znode: `path` followed by `number`, padded with zeros to ten characters. As in Java, the
 /// minus sign of a negative number counts as one of the ten.
 pub(super) fn sequential(path: &str, number: i32) -> String {
-    format!("{path}{number:010}")
+    let mut name = String::with_capacity(path.len() + 11);
+    name.push_str(path);
+    write!(name, "{number:010}").expect("a string takes any text");
+    name
 }
 
 /// Returns the incremented version, like Apache's `checkAndIncVersion`. Fails unless `expected` is the current version

@@ -118,7 +118,7 @@ impl Pipeline {
             }
         };
         let txn = Txn::SetData { path: CONFIG_PATH.into(), data: Some(text.as_bytes()), version: -1 };
-        let applied = self.commit(header, txn, sink);
+        let applied = self.commit(header, &txn, sink);
         put_reply(sink.reply, request.xid, header.zxid, |out| {
             out.put_buffer(Some(text.as_bytes()));
             stat_of(applied.stat).encode(out);

@@ -39,7 +39,7 @@ impl Pipeline {
             let header = self.next_header(now, session, BEGIN_CXID, OpCode::CREATE_SESSION);
             let ended = self.sessions.begin_stepwise_close(header.zxid, session);
             self.awaited.remove(&session);
-            self.commit(header, Txn::CreateSession { timeout_ms: PARTLY_CLOSED_MS }, sink);
+            self.commit(header, &Txn::CreateSession { timeout_ms: PARTLY_CLOSED_MS }, sink);
             return Done { ended, ..self.logged(header, ErrorCode::OK) };
         }
         let deletions = self.next_ephemerals(session).into_iter();
@@ -47,7 +47,7 @@ impl Pipeline {
         let txn = Txn::Multi(subs.collect());
         // Leave out the session id, so that no server matches this transaction to a request of the client.
         let header = self.next_header(now, SessionId::NONE, 0, OpCode::MULTI);
-        self.commit(header, txn, sink);
+        self.commit(header, &txn, sink);
         self.logged(header, ErrorCode::OK)
     }
 

@@ -100,6 +100,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string; `None` is null. Invalid UTF-8 becomes U+FFFD, as in Java.
+    #[inline(always)]
     pub fn ustring_opt(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         // Nearly all text is a short ASCII path. An ASCII check is cheaper than UTF-8 validation.
         let decode = |text| AsciiStr::from_ascii(text).map_or_else(|_| decode_utf8(text), |text| text.as_str().into());
@@ -107,11 +108,13 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a string. A null string is returned as an empty one.
+    #[inline(always)]
     pub fn ustring(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         Ok(self.ustring_opt()?.unwrap_or_default())
     }
 
     /// A path. Null is an error, because Apache throws an exception when it handles such a request.
+    #[inline(always)]
     pub fn path(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         self.ustring_opt()?.ok_or(DecodeError::NullPath)
     }
@@ -173,6 +176,7 @@ pub trait Put {
         self.put_i32(i32::try_from(len).expect("a jute length is far below 2 GiB: frames are bounded"));
     }
     /// Appends a buffer with its length prefix. `None` is encoded as null (length -1).
+    #[inline(always)]
     fn put_buffer(&mut self, buffer: Option<&[u8]>) {
         match buffer {
             None => self.put_i32(-1),
@@ -183,6 +187,7 @@ pub trait Put {
         }
     }
     /// Appends a string as UTF-8, with its length prefix.
+    #[inline(always)]
     fn put_ustring(&mut self, string: &str) {
         self.put_len(string.len());
         self.put_bytes(string.as_bytes());

@@ -64,6 +64,7 @@ impl<'a> CreateRequest<'a> {
     }
 
     /// Decodes the request body. Only the body of `createTTL` contains a TTL, so `op` selects the layout.
+    #[inline(always)]
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self {
             path: reader.path()?,
@@ -121,6 +122,7 @@ pub struct SetDataRequest<'a> {
 
 impl<'a> SetDataRequest<'a> {
     /// Decodes the record.
+    #[inline(always)]
     pub fn decode(reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(Self { path: reader.path()?, data: reader.buffer()?, version: reader.i32()? })
     }

@@ -33,7 +33,9 @@ impl TxnHeader {
     pub const LEN: usize = 32;
 
     /// Decodes the header.
+    #[inline]
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(reader.bytes(Self::LEN)?);
         Ok(Self {
             session: SessionId(reader.i64()?),
             cxid: reader.i32()?,
@@ -44,12 +46,15 @@ impl TxnHeader {
     }
 
     /// Appends the encoding to `out`.
+    #[inline]
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_i64(self.session.0);
-        out.put_i32(self.cxid);
-        out.put_i64(self.zxid.0);
-        out.put_i64(self.time.0);
-        out.put_i32(self.op.0);
+        let mut bytes = [0; Self::LEN];
+        bytes[..8].copy_from_slice(&self.session.0.to_be_bytes());
+        bytes[8..12].copy_from_slice(&self.cxid.to_be_bytes());
+        bytes[12..20].copy_from_slice(&self.zxid.0.to_be_bytes());
+        bytes[20..28].copy_from_slice(&self.time.0.to_be_bytes());
+        bytes[28..].copy_from_slice(&self.op.0.to_be_bytes());
+        out.put_bytes(&bytes);
     }
 }
 
@@ -163,6 +168,7 @@ impl TxnDigest {
 
 impl<'a> Txn<'a> {
     /// Decodes the body of a transaction of type `op`.
+    #[inline(always)]
     pub fn decode(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         if op == OpCode::MULTI {
             let count = reader.count()?.unwrap_or(0);
@@ -179,6 +185,7 @@ impl<'a> Txn<'a> {
         Self::decode_single(op, reader)
     }
 
+    #[inline(always)]
     fn decode_single(op: OpCode, reader: &mut Reader<'a>) -> Result<Self, DecodeError> {
         Ok(match op {
             OpCode::CREATE_SESSION => Self::CreateSession { timeout_ms: reader.i32()? },
@@ -310,6 +317,7 @@ pub struct TxnRecord<'a> {
 
 impl<'a> TxnRecord<'a> {
     /// Decodes the record.
+    #[inline(always)]
     pub fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let header = TxnHeader::decode(&mut reader)?;
@@ -335,12 +343,18 @@ impl<'a> TxnRecord<'a> {
 
     /// Appends the encoding to `out`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        self.header.encode(out);
-        self.txn.encode(out);
-        if let Some(digest) = self.digest {
-            out.put_i32(digest.version);
-            out.put_i64(digest.tree.cast_signed());
-        }
+        put_record(out, &self.header, &self.txn, self.digest);
+    }
+}
+
+/// Like [`TxnRecord::encode`], for a caller that keeps the parts.
+#[inline(always)]
+pub(crate) fn put_record(out: &mut Vec<u8>, header: &TxnHeader, txn: &Txn<'_>, digest: Option<TxnDigest>) {
+    header.encode(out);
+    txn.encode(out);
+    if let Some(digest) = digest {
+        out.put_i32(digest.version);
+        out.put_i64(digest.tree.cast_signed());
     }
 }
 

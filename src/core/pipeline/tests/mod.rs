@@ -24,6 +24,7 @@ use crate::watch::{WatchTable, Watcher};
 use crate::wire::acl::{Acl, AclList, Perms};
 use crate::wire::multi::{MultiHeader, MultiOp, encode_multi};
 use crate::wire::request::PathWatchRequest;
+use crate::wire::txn::TxnRecord;
 
 const NOW: WallTime = WallTime(1_700_000_000_000);
 const ONE: Owner = Owner(1);
