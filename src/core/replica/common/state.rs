@@ -15,7 +15,7 @@ use super::snapshots::Snapshots;
 use super::timestamps::Timestamps;
 use crate::ids::{SessionId, Zxid};
 use crate::metrics::Counter;
-use crate::pipeline::{Pipeline, Sink};
+use crate::pipeline::{FollowError, Followed, Pipeline, Sink};
 use crate::replica::batch::{Published, Reply, ReplyKind, SubBatch};
 use crate::replica::event::{Action, Now, Options};
 use crate::replica::message::{CloseReason, ConnectionId, ServingState, ToShard};
@@ -253,6 +253,7 @@ impl Common {
 /// The methods that fill the open batch.
 impl Common {
     /// Whether the log guarantees space for a record of this length plus `reserve` bytes.
+    #[inline(always)]
     pub(crate) fn has_space_for(&self, record_len: usize, reserve: u64) -> bool {
         let record_len = self.space.part_to_guarantee(record_len, self.space.room().record_len);
         self.space.fits(self.open.cost_with(record_len) + reserve) && !self.space.is_quorum_spent()
@@ -311,13 +312,34 @@ impl Common {
         // One from a recovery or a synchronization belongs to no batch.
         self.pipeline.take_replaced_acl();
         let result = run(&mut self.pipeline, &mut self.open.sink());
-        if let Some(replaced) = self.pipeline.take_replaced_acl() {
-            self.open.note_replaced_acl(replaced);
-        }
+        self.note_replaced_acl();
         result
     }
 
+    /// Applies the leader's `record` in the open batch, and passes the result to `then`. It is too large to move cheaply.
+    pub(crate) fn follow<T>(
+        &mut self,
+        record: &[u8],
+        then: impl FnOnce(&mut Self, &Followed<'_>) -> T,
+    ) -> Result<T, FollowError> {
+        // See `with_sink`.
+        self.pipeline.take_replaced_acl();
+        let result = self.pipeline.follow(self.now.instant, record, self.open.sink().changes);
+        self.note_replaced_acl();
+        let followed = result.as_ref().map_err(|error| *error)?;
+        self.open.note_applied();
+        Ok(then(self, followed))
+    }
+
+    #[inline]
+    fn note_replaced_acl(&mut self) {
+        if let Some(replaced) = self.pipeline.take_replaced_acl() {
+            self.open.note_replaced_acl(replaced);
+        }
+    }
+
     /// Adds the record that the pipeline has just produced to the open batch.
+    #[inline(always)]
     pub(crate) fn add_record(&mut self, zxid: Zxid) {
         self.meter.count_created(self.open.new_record().len() as u64);
         self.open.add_record(zxid, self.now.instant);
@@ -334,6 +356,7 @@ impl Common {
     /// Those reads must see the previous write, but not this one. A batch is divided into sub-batches, and reads can
     /// see only the tree version at the end of a sub-batch. The two writes must therefore be in different sub-batches.
     /// So this function ends the current sub-batch if that sub-batch holds the previous write.
+    #[inline(always)]
     pub(crate) fn begin_write(&mut self, connection: ConnectionId, after_read: bool) {
         if after_read && self.open.sub_batch_has_write_of(connection) {
             let version = self.freeze_sub_batch_version();

@@ -18,7 +18,7 @@ use super::waiting::{PendingQueues, PendingRequest, SyncDone};
 use crate::ids::SessionId;
 use crate::metrics::Counter;
 use crate::pipeline::{
-    CONFIG_PATH, FollowError, Followed, LearnerReopened, Reopened, Route, Shape, begins_stepwise_close,
+    CONFIG_PATH, DigestMismatch, FollowError, Followed, LearnerReopened, Reopened, Route, Shape, begins_stepwise_close,
 };
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{Common, SavedWrite, clients, request_of};
@@ -47,6 +47,13 @@ struct ResumingClient {
     timeout_ms: i32,
     /// Whether this server has verified the password. If not, the leader checks it.
     is_checked: bool,
+}
+
+/// What a role needs to know of a transaction that it has applied.
+pub(super) struct Outcome {
+    pub(super) mismatch: Option<DigestMismatch>,
+    /// The session of this server's client, if the transaction has answered its `reconfig`.
+    pub(super) reconfigured_by: Option<SessionId>,
 }
 
 /// Lets the leader log the sessions that have begun while no quorum had disk space, once one has.
@@ -177,22 +184,18 @@ impl Forwarding {
         false
     }
 
-    /// Applies a record to the newest state, and queues its response and watch events. Also returns whether a client of
-    /// this server has requested it.
-    pub(super) fn apply<'r>(
-        &mut self,
-        common: &mut Common,
-        record: &'r [u8],
-    ) -> Result<(Followed<'r>, bool), FollowError> {
-        let now = common.now().instant;
+    /// Applies a record to the newest state, and queues its response and watch events.
+    pub(super) fn apply(&mut self, common: &mut Common, record: &[u8]) -> Result<Outcome, FollowError> {
         self.prepare_sub_batch(common, record);
-        let followed = common.with_sink(|pipeline, sink| pipeline.follow(now, record, sink.changes))?;
-        common.open_mut().note_applied();
-        let is_answered = self.answer_followed(common, &followed);
-        if followed.withdraws_key {
-            clients::close_users_of_key(common);
-        }
-        Ok((followed, is_answered))
+        common.follow(record, |common, followed| {
+            let is_answered = self.answer_followed(common, followed);
+            if followed.withdraws_key {
+                clients::close_users_of_key(common);
+            }
+            let TxnHeader { session, op, .. } = followed.header;
+            let reconfigured_by = (is_answered && op == OpCode::RECONFIG).then_some(session);
+            Outcome { mismatch: followed.mismatch, reconfigured_by }
+        })
     }
 
     /// Keeps a local client's reads from seeing that client's later writes. Call this before applying a committed

@@ -36,7 +36,6 @@ use crate::storage::epochs::EpochChange;
 use crate::time::{Instant, WallTime};
 use crate::tree::{AHEAD_MAX, Outline};
 use crate::wire::jute::Reader;
-use crate::wire::op::OpCode;
 use crate::wire::quorum::PacketType;
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
@@ -714,11 +713,11 @@ impl Following {
 
     /// Applies a record to the newest state, and queues its responses and watch events.
     fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
-        let (followed, is_answered) = self.forwarding.apply(common, record)?;
-        if is_answered && followed.header.op == OpCode::RECONFIG {
-            self.reconfiguration.note_answer(followed.header.session);
+        let outcome = self.forwarding.apply(common, record)?;
+        if let Some(session) = outcome.reconfigured_by {
+            self.reconfiguration.note_answer(session);
         }
-        Ok(followed.mismatch)
+        Ok(outcome.mismatch)
     }
 
     /// Activates a configuration on the leader's instruction.
