@@ -113,9 +113,11 @@ const WORKS: &[Work] = &[
     Work { name: "watch-persistent", requests: 1, make: || watches(WatchKind::Persistent) },
     Work { name: "watch-recursive", requests: 1, make: || watches(WatchKind::PersistentRecursive) },
     Work { name: "one-setData-of-32", requests: 32, make: || replicas(1, Shape::SetData, 32) },
+    Work { name: "one-create-of-32", requests: 32, make: || replicas(1, Shape::Create, 32) },
     Work { name: "one-insert-of-32", requests: 32, make: || replicas(1, Shape::Insert, 32) },
     Work { name: "three-setData-alone", requests: 3, make: || replicas(3, Shape::SetData, 1) },
     Work { name: "three-setData-of-32", requests: 96, make: || replicas(3, Shape::SetData, 32) },
+    Work { name: "three-create-of-32", requests: 96, make: || replicas(3, Shape::Create, 32) },
     Work { name: "three-insert-of-32", requests: 96, make: || replicas(3, Shape::Insert, 32) },
 ];
 
