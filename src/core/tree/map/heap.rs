@@ -219,6 +219,16 @@ pub struct HeapStats {
     pub bytes: usize,
 }
 
+impl HeapStats {
+    /// Notes that retired nodes were freed.
+    const fn subtract_retired(&mut self, nodes: usize, bytes: usize) {
+        self.retired_nodes -= nodes;
+        self.retired_bytes -= bytes;
+        self.nodes -= nodes;
+        self.bytes -= bytes;
+    }
+}
+
 /// The writer's state for all maps that are versioned together: hash seed, current version number, live versions and
 /// retired nodes.
 ///
@@ -301,19 +311,29 @@ impl Heap {
             if self.versions[index].pin.take_if(Pin::is_last).is_some() {
                 self.stats.live_versions -= 1;
             }
+            // The versions that stay are in front of this one.
+            let (front, back) = self.versions.split_at_mut(index);
+            let mut heir = older.map(|older: usize| &mut front[older]);
+            let mut nodes = 0;
+            let mut bytes = 0;
             while budget > 0
-                && let Some(node) = self.versions[index].take(&mut budget)
+                && let Some(node) = back[0].take(&mut budget)
             {
                 budget = budget.saturating_sub(1);
-                match older.map(|older: usize| &mut self.versions[older]) {
-                    Some(older) if node.version() <= older.number => older.bag.push(node),
-                    // SAFETY: no reader of any version can reach the node. The readers of the version at `index` have
-                    // released it. Newer live versions no longer contain it (see the invariants in the module
-                    // documentation). Older live versions never contained it, because they were frozen before it was
-                    // created. The node is also freed only once, because it is in no other bag.
-                    _ => unsafe { self.free_retired(node) },
+                match &mut heir {
+                    Some(heir) if node.version() <= heir.number => heir.bag.push(node),
+                    _ => {
+                        nodes += 1;
+                        bytes += node.size();
+                        // SAFETY: no reader of any version can reach the node. The readers of the version at `index`
+                        // have released it. Newer live versions no longer contain it (see the invariants in the module
+                        // documentation). Older live versions never contained it, because they were frozen before it
+                        // was created. The node is also freed only once, because it is in no other bag.
+                        unsafe { node.free() };
+                    }
                 }
             }
+            self.stats.subtract_retired(nodes, bytes);
             if self.versions[index].pin.is_some() {
                 older = Some(kept);
             } else if budget > 0 {
@@ -429,19 +449,6 @@ impl Heap {
             // removed it from the current version.
             _ => unsafe { self.free(node) },
         }
-    }
-
-    /// # Safety
-    /// The node is not in use and is never used again.
-    #[inline(always)]
-    unsafe fn free_retired(&mut self, node: Node) {
-        let size = node.size();
-        self.stats.retired_nodes -= 1;
-        self.stats.retired_bytes -= size;
-        self.stats.nodes -= 1;
-        self.stats.bytes -= size;
-        // SAFETY: by this function's contract.
-        unsafe { node.free() };
     }
 
     /// # Safety
