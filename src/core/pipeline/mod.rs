@@ -654,6 +654,7 @@ impl Pipeline {
     }
 
     /// Applies and logs a validated transaction.
+    #[inline(always)]
     fn commit(&mut self, header: TxnHeader, txn: &Txn<'_>, sink: &mut Sink<'_>) -> Applied {
         let applied = self.apply(header, txn, sink);
         // Omit the digest if a closeSession record has no path list. The digest would take the place of the list, so
@@ -716,16 +717,16 @@ impl Pipeline {
     }
 
     /// Runs the session checks for a request (Apache's `checkSession` and `checkGlobalSession`).
+    #[inline(always)]
     fn session_state(&mut self, request: &Request<'_>) -> SessionState {
-        let code = |err| match err {
-            // Like Apache's leader, report an unknown session as expired.
-            SessionError::Unknown | SessionError::Closing => ErrorCode::SESSION_EXPIRED,
-            SessionError::Moved => ErrorCode::SESSION_MOVED,
-        };
         match self.sessions.check(request.session, request.owner) {
-            Err(SessionError::Unknown) => {}
-            known => return SessionState::of(known.map_err(code)),
+            Err(SessionError::Unknown) => self.local_session_state(request),
+            known => SessionState::of(known.map_err(code_of)),
         }
+    }
+
+    /// Like [`Self::session_state`], for a session that is not global.
+    fn local_session_state(&mut self, request: &Request<'_>) -> SessionState {
         let ensemble = self.ensemble.unwrap_or_default();
         match self.local.check(request.session, request.owner) {
             Ok(()) => {
@@ -742,7 +743,7 @@ impl Pipeline {
                 let expired = Err(ErrorCode::SESSION_EXPIRED);
                 SessionState { any: if is_foreign { Ok(()) } else { expired }, global: expired }
             }
-            known => SessionState::of(known.map_err(code)),
+            known => SessionState::of(known.map_err(code_of)),
         }
     }
 
@@ -800,6 +801,14 @@ fn prepare_single<'a>(prep: &mut Prep<'_>, op: OpCode, body: &'a [u8]) -> Result
 fn name_null_path(body: &[u8]) -> Option<Vec<u8>> {
     const NULL: [u8; 4] = (-1_i32).to_be_bytes();
     body.strip_prefix(&NULL).map(|rest| [&[0; 4], rest].concat())
+}
+
+const fn code_of(error: SessionError) -> ErrorCode {
+    match error {
+        // Like Apache's leader, report an unknown session as expired.
+        SessionError::Unknown | SessionError::Closing => ErrorCode::SESSION_EXPIRED,
+        SessionError::Moved => ErrorCode::SESSION_MOVED,
+    }
 }
 
 fn stat_of(stat: Option<Stat>) -> Stat {

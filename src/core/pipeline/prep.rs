@@ -404,6 +404,7 @@ impl<'p> Prep<'p> {
         if self.is_path_null { Err(ErrorCode::MARSHALLING_ERROR) } else { Ok(()) }
     }
 
+    #[inline(always)]
     fn check_acl(&self, entry: &Arc<AclEntry>, wanted: Perms) -> Result<(), ErrorCode> {
         self.check_cache.check(entry, wanted, self.identities, &self.options.auth)
     }
@@ -460,7 +461,8 @@ impl<'p> Prep<'p> {
                 acl: &znode.acl,
             });
         }
-        self.view.znode(path).map(|znode| ZnodeState {
+        let znode = self.view.znode(path)?;
+        Some(ZnodeState {
             is_new: false,
             version: znode.persisted().version,
             cversion: znode.persisted().cversion,

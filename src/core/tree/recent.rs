@@ -169,7 +169,7 @@ impl RecentChanges {
     }
 
     /// Appends a [`RecentChange`], and forgets the oldest ones if that is necessary.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn push(&mut self, zxid: Zxid, path: &str, deleted: Option<&Arc<AclEntry>>) {
         if !self.open.has_space_for(path) {
             self.begin_chunk(words_of(path.len()));

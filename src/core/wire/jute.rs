@@ -102,9 +102,9 @@ impl<'a> Reader<'a> {
     /// A string; `None` is null. Invalid UTF-8 becomes U+FFFD, as in Java.
     #[inline(always)]
     pub fn ustring_opt(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
+        let Some(text) = self.buffer()? else { return Ok(None) };
         // Nearly all text is a short ASCII path. An ASCII check is cheaper than UTF-8 validation.
-        let decode = |text| AsciiStr::from_ascii(text).map_or_else(|_| decode_utf8(text), |text| text.as_str().into());
-        Ok(self.buffer()?.map(decode))
+        Ok(Some(AsciiStr::from_ascii(text).map_or_else(|_| decode_utf8(text), |text| text.as_str().into())))
     }
 
     /// Reads a string. A null string is returned as an empty one.

@@ -262,6 +262,7 @@ impl OpenBatch {
     }
 
     /// Remembers that the open sub-batch holds the connection's newest write.
+    #[inline(always)]
     pub(super) fn note_write_of(&mut self, connection: ConnectionId) {
         let slots = &mut self.last_sub_batch[usize::from(connection.shard)];
         let slot = connection.slot as usize;

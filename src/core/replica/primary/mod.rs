@@ -83,6 +83,7 @@ pub(super) fn transact_unanswered(
     done
 }
 
+#[inline(always)]
 fn add_record(primary: &mut impl Primary, common: &mut Common, zxid: Zxid) {
     primary.on_record(zxid, common.open().new_record());
     common.add_record(zxid);
