@@ -14,6 +14,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use zoo_core::ids::Zxid;
+use zoo_core::random::Random;
 use zoo_core::storage::disk::{BLOCK_LEN, Completion, Disk, FileId};
 use zoo_core::storage::engine::{Command, LogCore, Options, Report, RoomState};
 use zoo_core::storage::log::format::{FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, segment_name};
@@ -62,13 +63,18 @@ impl Log {
             completions: Vec::new(),
             snapshots_done: 0,
             oldest: 1,
-            payload: vec![0x5a; 1 << 20],
+            payload: Random::new(1).bytes(1 << 20),
         }
     }
 
     /// How writes to this log are made durable.
     pub(crate) fn durability(&self) -> Durability {
         self.disk.durability()
+    }
+
+    /// Each record has other bytes, so that no frame shrinks by compression.
+    fn next_payload(&self, len: usize) -> &[u8] {
+        &self.payload[self.zxid.0 as usize * PAYLOAD_LEN % (self.payload.len() - len)..][..len]
     }
 
     /// A batch that fills a frame of exactly this length: records of [`PAYLOAD_LEN`] bytes, and a longer one at the
@@ -81,7 +87,7 @@ impl Log {
             let whole = RECORD_HEADER_LEN + PAYLOAD_LEN;
             let len = if rest >= 2 * whole { whole } else { rest };
             self.zxid = Zxid(self.zxid.0 + 1);
-            builder.push(self.zxid, &self.payload[..len - RECORD_HEADER_LEN]);
+            builder.push(self.zxid, self.next_payload(len - RECORD_HEADER_LEN));
             rest -= len;
         }
         builder.finish().expect("at least one record")
@@ -92,7 +98,7 @@ impl Log {
         let mut builder = BatchBuilder::new();
         for _ in 0..records {
             self.zxid = Zxid(self.zxid.0 + 1);
-            builder.push(self.zxid, &self.payload[..PAYLOAD_LEN]);
+            builder.push(self.zxid, self.next_payload(PAYLOAD_LEN));
         }
         builder.finish().expect("at least one record")
     }

@@ -90,6 +90,14 @@ impl Random {
         self.below(len as u64) as usize
     }
 
+    /// Bytes that do not compress.
+    pub fn bytes(&mut self, len: usize) -> Vec<u8> {
+        let mut bytes = vec![0; len.next_multiple_of(8)];
+        bytes.as_chunks_mut().0.fill_with(|| self.next_u64().to_be_bytes());
+        bytes.truncate(len);
+        bytes
+    }
+
     /// True with a probability of `percent` in 100.
     pub fn chance(&mut self, percent: u64) -> bool {
         self.below(100) < percent

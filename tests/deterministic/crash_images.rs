@@ -13,9 +13,12 @@
 use std::collections::BTreeMap;
 
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::random::Random;
 use zoo_core::storage::disk::Disk;
+use zoo_core::storage::dump::{self, LogItem};
 use zoo_core::storage::engine::{Command, LogCore, Options, Report};
 use zoo_core::storage::image::ImageSource;
+use zoo_core::storage::log::format::KIND_COMPRESSED;
 use zoo_core::storage::log::{BatchBuilder, LogIndex};
 use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::storage::sim_disk::SimDisk;
@@ -33,12 +36,25 @@ const STEP: usize = if cfg!(debug_assertions) { 7 } else { 1 };
 const LOG_ID: u64 = 0x0123_4567_89ab_cdef;
 
 fn options(force_sync: bool) -> Options {
-    Options { segment_len: 48 << 10, record_len_max: 3 << 10, force_sync, snapshots_retained: 2, ..Options::default() }
+    Options { segment_len: 48 << 10, record_len_max: 11 << 10, force_sync, snapshots_retained: 2, ..Options::default() }
+}
+
+/// The data of the transaction with this number.
+type Values = fn(i64) -> Vec<u8>;
+
+/// Values that leave every frame plain.
+fn plain(number: i64) -> Vec<u8> {
+    Random::new(number as u64).bytes(((number * 131) % 700) as usize)
+}
+
+/// Some of these values are long, and shrink to a third.
+fn mixed(number: i64) -> Vec<u8> {
+    if number % 4 == 0 { Random::new(number as u64).bytes(3000).repeat(3) } else { plain(number) }
 }
 
 /// Builds the transaction with this number. The number alone determines its operation and content.
-fn transaction(tree: &Tree, number: i64) -> Vec<u8> {
-    let data = vec![number as u8; ((number * 131) % 700) as usize];
+fn transaction(tree: &Tree, number: i64, values: Values) -> Vec<u8> {
+    let data = values(number);
     let target = format!("/n{}", number - number % 5);
     let (op, txn) = match number % 5 {
         _ if number == 1 => (OpCode::CREATE_SESSION, Txn::CreateSession { timeout_ms: 4000 }),
@@ -72,11 +88,11 @@ struct Script {
 }
 
 impl Script {
-    fn new(len: i64) -> Self {
+    fn new(len: i64, values: Values) -> Self {
         let mut tree = Tree::new(tree::Options::default());
         let (mut records, mut digests) = (vec![Vec::new()], vec![tree.view().digest()]);
         for number in 1..=len {
-            let bytes = transaction(&tree, number);
+            let bytes = transaction(&tree, number, values);
             let mut record = TxnRecord::decode(&bytes).expect("just encoded");
             tree.apply(&record.header, &record.txn, &mut Vec::new());
             let digest = tree.view().digest();
@@ -248,7 +264,7 @@ fn check(script: &Script, image: &SimDisk, promised: i64, appended: i64, what: &
     let from = recovered.snapshot.unwrap_or(Zxid::ZERO);
     let mut replay = index.replay(from).expect("recovery has read it");
     let mut next = from.0 + 1;
-    while let Some(segment) = replay.next_segment(&mut disk).expect("recovery has read it") {
+    while let Some(segment) = replay.next_piece(&mut disk).expect("recovery has read it") {
         for record in segment.records() {
             assert_eq!(record.zxid, Zxid(next), "{what}");
             assert_eq!(record.payload, script.records[next as usize], "{what}: record {next}");
@@ -276,9 +292,30 @@ fn go_on(script: &Script, image: &SimDisk, seed: u64, what: &str) {
     check(script, &image.crash_image(seed + 1), appended, appended, &format!("{what}, gone on to {appended}"));
 }
 
+fn compressed_frames(disk: &SimDisk) -> usize {
+    let mut count = 0;
+    for sequence in dump::segments(&mut disk.clone()).expect("no fault") {
+        let mut show = |item: LogItem<'_>| {
+            count += usize::from(matches!(item, LogItem::Frame { header, .. } if header.kind == KIND_COMPRESSED));
+        };
+        dump::log_segment(&mut disk.clone(), sequence, &mut show).expect("no fault");
+    }
+    count
+}
+
 #[test]
 fn recovery_succeeds_after_a_power_cut_at_every_operation() {
-    let script = Script::new(400);
+    assert_eq!(compressed_frames(&cut_at_every_operation(plain, STEP)), 0);
+}
+
+#[test]
+fn compressed_frames_survive_a_power_cut_at_every_operation() {
+    assert!(compressed_frames(&cut_at_every_operation(mixed, STEP.min(4))) >= 3);
+}
+
+/// Returns the disk of an undisturbed run.
+fn cut_at_every_operation(values: Values, step: usize) -> SimDisk {
+    let script = Script::new(400, values);
     let whole = SimDisk::new(11);
     let (promised, appended, [snapshots, purges]) = play(&script, &whole, true);
     assert_eq!(promised, appended, "an undisturbed run loses nothing");
@@ -289,7 +326,7 @@ fn recovery_succeeds_after_a_power_cut_at_every_operation() {
         kinds
     });
     let (mut images, mut torn) = (0, 0);
-    for operations in (0..=history.len()).step_by(STEP) {
+    for operations in (0..=history.len()).step_by(step) {
         let disk = SimDisk::new(11);
         disk.cut_power_after(operations as u64);
         let (promised, appended, _) = play(&script, &disk, true);
@@ -307,12 +344,18 @@ fn recovery_succeeds_after_a_power_cut_at_every_operation() {
     }
     println!("{} operations {kinds:?}: {images} images, {torn} with a torn tail, all as promised", history.len());
     assert!(torn > images / 50, "too few torn images: {torn} of {images}");
+    whole
 }
 
 /// With forceSync=no, a power cut may lose acknowledged writes. Recovery must still return a prefix.
 #[test]
 fn without_syncs_a_power_cut_leaves_a_prefix() {
-    let script = Script::new(400);
+    cut_without_syncs(plain);
+    cut_without_syncs(mixed);
+}
+
+fn cut_without_syncs(values: Values) {
+    let script = Script::new(400, values);
     let whole = SimDisk::new(23);
     play(&script, &whole, false);
     for operations in (0..=whole.operations()).step_by(STEP) {
@@ -331,8 +374,8 @@ fn without_syncs_a_power_cut_leaves_a_prefix() {
 /// After a kill, unlike a power cut, all written data survives even without a sync.
 #[test]
 fn acknowledged_writes_survive_a_killed_process() {
-    let script = Script::new(400);
-    for force_sync in [true, false] {
+    for (force_sync, values) in [(true, plain as Values), (false, plain), (true, mixed)] {
+        let script = Script::new(400, values);
         let whole = SimDisk::new(5);
         play(&script, &whole, force_sync);
         for operations in (0..whole.operations()).step_by(3 * STEP) {

@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
+use zoo_core::random::Random;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::engine::{Command, LogCore, Options, Report};
 use zoo_core::storage::epochs::{EpochChange, Epochs};
@@ -94,7 +95,7 @@ struct Promise {
 
 /// Creates a znode whose path and data are derived from the zxid.
 fn create(tree: &mut Tree, zxid: Zxid) -> Record {
-    let data = vec![zxid.0 as u8; ((zxid.0 * 131) % 900) as usize];
+    let data = Random::new(zxid.0 as u64).bytes(((zxid.0 * 131) % 900) as usize);
     let parent_cversion = tree.view().znode("/").expect("a root").persisted().cversion + 1;
     let kind = CreateKind::Persistent;
     let path = format!("/n{zxid}").into();

@@ -1,7 +1,7 @@
 //! Damages every file of a data folder in many ways. Recovery must return all acknowledged data, or fail with an error
 //! that names the file and the offset. It must never lose data silently.
 //!
-//! Two folders are damaged: one after a clean shutdown, and one whose server was killed while idle. In both, the disk
+//! The folders are from after a clean shutdown, or their server was killed while idle. In both cases, the disk
 //! holds evidence of every acknowledged write. One kind of damage cannot be detected and is omitted here: the last
 //! acknowledged frame vanishes before the marker file has recorded it as durable. `storage::engine::tests` covers that
 //! case.
@@ -11,13 +11,16 @@
 use std::collections::BTreeMap;
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
+use zoo_core::random::Random;
 use zoo_core::storage::StorageError;
 use zoo_core::storage::disk::{BLOCK_LEN, Disk};
 use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
 use zoo_core::storage::engine::{Command, LogCore, Options, Report};
 use zoo_core::storage::epochs::{COPY_NAMES, EpochChange, Epochs};
 use zoo_core::storage::image::ImageSource;
-use zoo_core::storage::log::format::{frame_field, record_field, segment_field, segment_sequence};
+use zoo_core::storage::log::format::{
+    FRAME_HEADER_LEN, KIND_COMPRESSED, frame_field, record_field, segment_field, segment_sequence,
+};
 use zoo_core::storage::log::{BatchBuilder, LogTail};
 use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::storage::salvage::{self, LogCopy, Remedy, RepairError, RepairOptions, Source};
@@ -41,7 +44,7 @@ const STEP: usize = if cfg!(debug_assertions) { 23 } else { 1 };
 fn options() -> Options {
     Options {
         segment_len: 48 << 10,
-        record_len_max: 3 << 10,
+        record_len_max: 7 << 10,
         force_sync: true,
         snapshots_retained: 2,
         usual_record_len: usize::MAX,
@@ -75,12 +78,17 @@ impl Writer {
         Self { disk, core, tree: recovered.tree, durable: Zxid::ZERO }
     }
 
+    /// Creates znodes whose data does not compress.
     fn create(&mut self, count: i64, data_len: usize) {
+        self.create_repeating(count, data_len, 1);
+    }
+
+    fn create_repeating(&mut self, count: i64, phrase_len: usize, times: usize) {
         let mut builder = BatchBuilder::new();
         for _ in 0..count {
             let zxid = self.tree.view().zxid().next();
             let parent_cversion = self.tree.view().znode("/").expect("a root").persisted().cversion + 1;
-            let data = vec![zxid.0 as u8; data_len];
+            let data = Random::new(zxid.0 as u64).bytes(phrase_len).repeat(times);
             let kind = CreateKind::Persistent;
             let path = format!("/node-{}", zxid.0).into();
             let txn = Txn::Create(CreateTxn { path, data: Some(&data), acl: AclList::OPEN, kind, parent_cversion });
@@ -169,8 +177,11 @@ fn folder(log_id: u64, end: End) -> Folder {
         writer.truncate(Zxid(32));
     }
     writer.epochs(12, 11);
-    // The rebuilt folder needs fewer steps, because it already has enough files.
-    for step in if end == End::Rebuilt { 20..36 } else { 0..36 } {
+    // These two folders need fewer steps, because they get enough files anyway.
+    for step in if matches!(end, End::Rebuilt | End::Compressed) { 20..36 } else { 0..36 } {
+        if end == End::Compressed && step % 2 == 1 {
+            writer.create_repeating(1 + step % 3, 1500, 4);
+        }
         writer.create(1 + step % 4, 100 + 37 * (step as usize % 7) + if step % 9 == 4 { 2000 } else { 0 });
         // Take no snapshot in the rebuilt folder, so that recovery must read its truncated and replaced files.
         if step % 12 == 8 && end != End::Rebuilt {
@@ -181,6 +192,9 @@ fn folder(log_id: u64, end: End) -> Folder {
     writer.create(24, 2500);
     writer.create(2, 300);
     writer.create(1, 900);
+    if end == End::Compressed {
+        writer.create_repeating(3, 1500, 4);
+    }
     writer.epochs(14, 13);
     if end != End::Killed {
         writer.core.handle(Command::Close);
@@ -207,6 +221,8 @@ enum End {
     /// The server closed the log, as in `Closed`. Earlier in its run, it had truncated the log and installed a
     /// snapshot.
     Rebuilt,
+    /// As in `Closed`. Many frames are compressed, also the last one.
+    Compressed,
 }
 
 /// One way to damage a folder.
@@ -221,6 +237,8 @@ struct Case {
 struct Places {
     boundaries: Vec<usize>,
     fields: Vec<usize>,
+    /// The offsets of the compressed frames of a segment.
+    compressed: Vec<u64>,
 }
 
 fn places(name: &str, bytes: &[u8]) -> Places {
@@ -240,6 +258,7 @@ fn places(name: &str, bytes: &[u8]) -> Places {
                     ZXID_FIRST,
                     ZXID_BEFORE,
                     PREVIOUS_SEQUENCE,
+                    PREVIOUS_SAVING,
                     PREVIOUS_END,
                     CHAIN_BEFORE,
                     CRC,
@@ -247,7 +266,7 @@ fn places(name: &str, bytes: &[u8]) -> Places {
                     BLOCK_LEN - 1,
                 ]);
             }
-            LogItem::Frame { offset, header } => {
+            LogItem::Frame { offset, header, .. } => {
                 use frame_field::*;
                 let at = offset as usize;
                 places.boundaries.push(at);
@@ -258,7 +277,7 @@ fn places(name: &str, bytes: &[u8]) -> Places {
                     SEQUENCE,
                     BLOCK,
                     BLOCKS,
-                    RECORDS_LEN,
+                    STORED_LEN,
                     RECORDS,
                     CHAIN_BEFORE,
                     CHAIN_AFTER,
@@ -274,7 +293,13 @@ fn places(name: &str, bytes: &[u8]) -> Places {
                     header.len() - 600,
                 ];
                 places.fields.extend(fields.map(|field| at + field));
+                if header.kind == KIND_COMPRESSED {
+                    places.compressed.push(offset);
+                    let stream = [0, 1, 2, 3, 30, header.stored_len as usize - 1];
+                    places.fields.extend(stream.map(|field| at + FRAME_HEADER_LEN + field));
+                }
             }
+            LogItem::Record(record) if places.compressed.contains(&record.offset) => {}
             LogItem::Record(record) => {
                 use record_field::*;
                 let at = record.offset as usize;
@@ -392,9 +417,12 @@ fn damage_never_causes_silent_data_loss() {
         ("closed in order", End::Closed),
         ("killed while idle", End::Killed),
         ("cut and replaced before", End::Rebuilt),
+        ("with compressed frames", End::Compressed),
     ];
     for (what, end) in ends {
         let folder = folder(0x1111_2222_3333_4444, end);
+        let compressed: usize = folder.files.iter().map(|(name, bytes)| places(name, bytes).compressed.len()).sum();
+        assert_eq!(compressed > 2, end == End::Compressed, "{compressed} compressed frames");
         let other_log = self::folder(0x5555_6666_7777_8888, end).files;
         let whole = recover(&SimDisk::with_files(folder.files.clone())).expect("an intact folder");
         assert_eq!(whole.log.tail.end.zxid, folder.end);

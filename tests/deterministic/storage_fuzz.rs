@@ -18,7 +18,7 @@ use zoo_core::ids::Zxid;
 use zoo_core::random::{Random, spread};
 use zoo_core::storage::disk::{BLOCK_LEN, BlockBuf};
 use zoo_core::storage::dump;
-use zoo_core::storage::log::format::{frame_field, segment_field};
+use zoo_core::storage::log::format::{FrameLayout, KIND_COMPRESSED, frame_field, seal_sectors, segment_field};
 use zoo_core::storage::sim_disk::SimDisk;
 use zoo_core::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, field};
 use zoo_core::storage::{DurableTree, DurableTreeOptions};
@@ -27,16 +27,17 @@ use zoo_core::time::WallTime;
 /// The number of mutated inputs. A debug build runs fewer, because unoptimized checksums are slow.
 const EXECUTIONS: u64 = if cfg!(debug_assertions) { 4_000 } else { 100_000 };
 
-/// Small but complete inputs: a segment with two frames, and a snapshot with sessions, ACLs and znodes.
+/// Small but complete inputs: a segment with plain and compressed frames, and snapshots of both kinds.
 fn seeds() -> Vec<Vec<u8>> {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(9);
     options.core.segment_len = 16 << 10;
-    options.core.record_len_max = 1 << 10;
+    options.core.record_len_max = 6 << 10;
     let mut storage =
         DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
     storage.create("/a", b"data", 1).expect("a new znode");
     storage.create("/a/b", &[7; 600], 0).expect("a new znode");
+    storage.create("/compressed", &b"phrase".repeat(900), 0).expect("a new znode");
     storage.snapshot().expect("no fault");
     let mut seeds: Vec<Vec<u8>> = disk
         .files()
@@ -68,6 +69,9 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], random: &mut Random) {
         // Prefer offsets near the start of a block, because most fields are stored there.
         let at = match random.index(3) {
             0 => random.index(len),
+            1 if random.one_in(3) => {
+                (random.index(len / BLOCK_LEN + 1) * BLOCK_LEN + 512 + random.index(120)).min(len.saturating_sub(1))
+            }
             _ => (random.index(len / BLOCK_LEN + 1) * BLOCK_LEN + random.index(120)).min(len.saturating_sub(1)),
         };
         if bytes.is_empty() {
@@ -115,6 +119,12 @@ fn mend(bytes: &mut [u8]) {
     }
     for at in (0..bytes.len().saturating_sub(511)).step_by(BLOCK_LEN) {
         if bytes[at..].starts_with(b"zfrm") {
+            if let Some(frame) =
+                bytes.get_mut(at..at + BLOCK_LEN).filter(|frame| frame[frame_field::KIND + 3] == KIND_COMPRESSED as u8)
+            {
+                // Only with valid sectors does a changed stream reach the decompression.
+                seal_sectors(frame, FrameLayout::of(0), &[]);
+            }
             let crc = crc32fast::hash(&bytes[at + frame_field::LOG_ID..at + 512]);
             bytes[at + frame_field::CRC..at + frame_field::CRC + 4].copy_from_slice(&crc.to_be_bytes());
         }

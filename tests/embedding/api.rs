@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 use std::{env, fs, io, thread};
 
+use zoo_core::random::Random;
 use zoo_runtime::os::executor::backend::{Backend, Choice};
 use zoo_server::client::{AclList, CreateMode};
 use zoo_server::{Client, Ensemble, Error, ErrorKind, StartError, Storage, ZookeeperServer};
@@ -299,11 +300,11 @@ fn a_member_catches_up_on_more_than_its_small_segments_hold() -> TestResult {
     let (server, other) = (ensemble.member(leader), ensemble.member((leader + 1) % 3));
     server.create("/large", b"", 0)?;
     other.crash();
-    for version in 1..=20 {
-        server.set("/large", vec![version; 1_000_000], version.into())?;
+    for version in 1..=20_u8 {
+        server.set("/large", Random::new(version.into()).bytes(1_000_000), version.into())?;
     }
     other.start()?;
-    assert!(other.get("/large")?.0 == [20; 1_000_000]);
+    assert!(other.get("/large")?.0 == Random::new(20).bytes(1_000_000));
     Ok(())
 }
 
@@ -370,7 +371,7 @@ fn each_call_may_come_from_another_thread() -> TestResult {
     for number in 0..100 {
         let (storage, server, path) = (storage.clone(), server.clone(), format!("/{number}"));
         on_new_thread(move || {
-            storage.lock().expect("no panic").create(&path, vec![0; 100_000], 0)?;
+            storage.lock().expect("no panic").create(&path, Random::new(number).bytes(100_000), 0)?;
             server.create(&path, b"", 0)
         })?;
     }

@@ -194,6 +194,7 @@ pub struct ClientContext<'a> {
     pub replaces_members: bool,
     pub has_long_names: bool,
     pub values: Values,
+    pub values_compress: bool,
     pub watches_catch_up: bool,
     pub trace: bool,
 }
@@ -433,7 +434,11 @@ impl Client {
             40
         };
         let padding = cx.random.below(padding_max);
-        data.resize(8 + padding as usize, self.number as u8);
+        if cx.values_compress {
+            data.resize(8 + padding as usize, self.number as u8);
+        } else {
+            data.extend(Random::new(value).bytes(padding as usize));
+        }
         data
     }
 

@@ -683,6 +683,11 @@ impl Plan {
         self.participants + self.observers
     }
 
+    /// Whether the values compress, and the disks report writes so slow that the log compresses short records too.
+    pub const fn has_compression(&self) -> bool {
+        self.seed % 3 == 2
+    }
+
     pub fn is_ensemble(&self) -> bool {
         self.participants > 1
     }

@@ -1046,10 +1046,13 @@ impl World {
             return;
         }
         let now = self.servers[server].clock.instant(self.now);
+        let has_compression = self.plan.has_compression();
         let Some(process) = self.process(server) else { return };
         for mut completion in completions {
             if let Some(hangs) = &process.hangs {
                 completion.took = hangs.took(now);
+            } else if has_compression {
+                completion.took.write = Some(Duration::from_millis(10));
             }
             process.core_mut().complete(completion);
         }

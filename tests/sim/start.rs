@@ -167,7 +167,7 @@ impl World {
         }
         let mut records = Vec::new();
         let mut replay = index.replay(base)?;
-        while let Some(sub_batch) = replay.next_segment(disk)? {
+        while let Some(sub_batch) = replay.next_piece(disk)? {
             records.extend(sub_batch.records().map(|record| Logged::new(record.zxid, record.payload)));
         }
         // The log continues after the snapshot, and its old records are discarded.

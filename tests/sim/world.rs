@@ -746,6 +746,7 @@ impl World {
             is_alone: !self.plan.is_ensemble(),
             reconfigures,
             replaces_members: self.plan.cuts_reconfigurations,
+            values_compress: self.plan.has_compression(),
             watches_catch_up: crate::mirror::is_promised(&self.plan),
             has_long_names: self.plan.has_long_names,
             values: self.plan.volume.map_or(Values::Short, |volume| volume.values),

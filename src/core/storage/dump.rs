@@ -28,6 +28,8 @@ pub enum LogItem<'a> {
         offset: u64,
         /// The frame header.
         header: FrameHeader,
+        /// The length of its records, after decompression.
+        records_len: usize,
     },
     /// A valid record of the frame.
     Record(Record<'a>),
@@ -126,7 +128,7 @@ pub fn scan_segment(bytes: &[u8], sequence: u64, show: &mut dyn FnMut(LogItem<'_
     while at.offset < bytes.len() as u64 {
         let offset = at.offset as usize;
         if let FrameCheck::Good(frame) = check_frame(bytes, offset, log_id, at) {
-            show(LogItem::Frame { offset: at.offset, header: frame.header });
+            show(LogItem::Frame { offset: at.offset, header: frame.header, records_len: frame.records_len() });
             frame.records().for_each(|record| show(LogItem::Record(record)));
             at = frame.after;
             continue;
@@ -206,6 +208,7 @@ pub fn snapshot(disk: &mut dyn Disk, zxid: Zxid, show: &mut dyn FnMut(SnapshotIt
         Err(error) => return damaged(error, show),
     };
     show(SnapshotItem::Header { info: reader.info(), log_id: reader.log_id().unwrap_or(0) });
+    let mut buffer = Vec::new();
     let result = loop {
         let frame = match reader.next_frame(disk) {
             Ok(Some(frame)) => frame,
@@ -215,16 +218,12 @@ pub fn snapshot(disk: &mut dyn Disk, zxid: Zxid, show: &mut dyn FnMut(SnapshotIt
             }
             Err(error) => break damaged(error, show),
         };
-        show(SnapshotItem::Frame { offset: frame.offset, records: frame.records });
-        let mut problem = None;
-        for record in ImageRecords::new(frame.payload()) {
-            match record {
-                Ok(record) => show(SnapshotItem::Record(record)),
-                Err((at, what)) => problem = Some((frame.offset + (field::PAYLOAD + at) as u64, what.to_owned())),
-            }
-        }
-        if let Some((offset, what)) = problem {
-            show(SnapshotItem::Damaged { offset, what });
+        show(SnapshotItem::Frame { offset: frame.offset, records: frame.records() });
+        let shown = frame.payload(&mut buffer).and_then(|payload| {
+            ImageRecords::new(payload).try_for_each(|record| record.map(|record| show(SnapshotItem::Record(record))))
+        });
+        if let Err((at, what)) = shown {
+            show(SnapshotItem::Damaged { offset: frame.offset_of(at), what: what.to_owned() });
             break Ok(false);
         }
     };
@@ -277,7 +276,7 @@ pub fn fuzz(bytes: &[u8]) -> u64 {
     if let Ok(index) = super::log::LogIndex::read(&mut disk)
         && let Ok(mut replay) = index.replay(Zxid::ZERO)
     {
-        while let Ok(Some(segment)) = replay.next_segment(&mut disk) {
+        while let Ok(Some(segment)) = replay.next_piece(&mut disk) {
             seen += segment.records_len() as u64;
         }
         if replay.remaining() == 0 {

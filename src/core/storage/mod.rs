@@ -8,6 +8,7 @@
 //! | [`disk`] | the I/O interface: one directory of files made of blocks |
 //! | [`log`] | log format, write buffers, reading and validation |
 //! | [`snapshot`] | file format of an exact copy of one version of the tree |
+//! | [`compression`] | compresses frames, and bounds their expansion |
 //! | [`image`] | encoding of snapshot records |
 //! | [`startup`] | decides which data a server starts with |
 //! | [`intent`] | the record of an unfinished import, discard, restore or `recover` |
@@ -29,6 +30,7 @@
 pub mod apache;
 pub mod archive;
 mod blocking;
+pub mod compression;
 pub mod damaged;
 pub mod disk;
 pub mod dump;

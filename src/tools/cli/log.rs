@@ -127,9 +127,9 @@ fn item_text(file: &str, item: &LogItem<'_>, data: Data) -> String {
             "{file}: log {:016x}, {} bytes, first zxid {}, continues {}",
             header.log_id, header.segment_len, header.zxid_first, header.previous.zxid
         ),
-        LogItem::Frame { offset, header } => format!(
-            "  frame at {offset}: {} records, {} bytes, {} to {}",
-            header.records, header.records_len, header.zxid_first, header.zxid_last
+        LogItem::Frame { offset, header, records_len } => format!(
+            "  frame at {offset}: {} records, {records_len} bytes, {} stored, {} to {}",
+            header.records, header.stored_len, header.zxid_first, header.zxid_last
         ),
         LogItem::Record(record) => match TxnRecord::decode(record.payload) {
             Ok(txn) => format!("  {}", describe::record_text(&txn, data)),
@@ -153,12 +153,13 @@ fn print_item_json(out: &mut impl Write, file: &str, item: &LogItem<'_>, data: D
             "zxid_first": header.zxid_first.to_string(),
             "zxid_before": header.previous.zxid.to_string(),
         }),
-        LogItem::Frame { offset, header } => json!({
+        LogItem::Frame { offset, header, records_len } => json!({
             "item": "frame",
             "file": file,
             "offset": offset,
             "records": header.records,
-            "records_len": header.records_len,
+            "records_len": records_len,
+            "stored_len": header.stored_len,
             "zxid_first": header.zxid_first.to_string(),
             "zxid_last": header.zxid_last.to_string(),
         }),
@@ -332,8 +333,8 @@ fn read_chain(disk: &mut LiveFolder) -> Result<(Zxid, u64), StorageError> {
     let from = index.reaches_back_to().unwrap_or(Zxid::ZERO);
     let mut replay = index.replay(from)?;
     let mut records = 0;
-    while let Some(segment) = replay.next_segment(disk)? {
-        records += segment.records().count() as u64;
+    while let Some(piece) = replay.next_piece(disk)? {
+        records += piece.records().count() as u64;
     }
     let (tail, repairs) = replay.finish(disk)?;
     if repairs.is_partly_copied {

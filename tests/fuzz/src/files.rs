@@ -15,8 +15,8 @@ use std::collections::BTreeMap;
 use zoo_core::ids::Zxid;
 use zoo_core::storage::disk::BLOCK_LEN;
 use zoo_core::storage::log::format::{
-    FRAME_HEADER_LEN, FrameLayout, RECORD_HEADER_LEN, frame_field, record_crc, record_field, seal_sectors,
-    segment_field, segment_name,
+    FRAME_HEADER_LEN, FrameLayout, KIND_COMPRESSED, RECORD_HEADER_LEN, frame_field, record_crc, record_field,
+    seal_sectors, segment_field, segment_name,
 };
 use zoo_core::storage::log::marker::MARKER_NAME;
 use zoo_core::storage::snapshot::format::field;
@@ -155,13 +155,17 @@ fn mend_segment(bytes: &mut [u8], all: bool) {
         let frame = &mut bytes[at..];
         let mut len = BLOCK_LEN;
         if frame.starts_with(FRAME_MAGIC) {
-            let records_len = number(frame, frame_field::RECORDS_LEN, 4) as usize;
+            let records_len = number(frame, frame_field::STORED_LEN, 4) as usize;
             let layout = FrameLayout::of(records_len);
             if all && layout.len <= frame.len() {
                 len = layout.len;
                 let frame = &mut frame[..len];
                 put(frame, frame_field::CHAIN_BEFORE, u64::from(chain), 4);
-                chain = mend_records(&mut frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + records_len], chain);
+                chain = if number(frame, frame_field::KIND, 4) == u64::from(KIND_COMPRESSED) {
+                    number(frame, frame_field::CHAIN_AFTER, 4) as u32
+                } else {
+                    mend_records(&mut frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + records_len], chain)
+                };
                 put(frame, frame_field::CHAIN_AFTER, u64::from(chain), 4);
                 seal_sectors(frame, layout, &[]);
             } else {

@@ -1,10 +1,12 @@
 //! Runs all readers of a data folder on a simulated disk.
 
 use zoo_core::ids::{SessionId, Zxid};
+use zoo_core::storage::compression::RATIO_MAX;
 use zoo_core::storage::disk::BlockBuf;
 use zoo_core::storage::dump::{self, LogItem, SnapshotItem};
 use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::log::LogIndex;
+use zoo_core::storage::log::format::KIND_COMPRESSED;
 use zoo_core::storage::log::segment_sequence;
 use zoo_core::storage::recovery::{self, recover};
 use zoo_core::storage::sim_disk::SimDisk;
@@ -28,10 +30,16 @@ pub fn log(bytes: &[u8]) -> u64 {
     let mut records = Vec::new();
     for (name, bytes) in &files {
         let Some(sequence) = segment_sequence(name) else { continue };
+        let mut expansion_max = 1;
         dump::scan_segment(bytes, sequence, &mut |item| match item {
+            LogItem::Frame { header, records_len, .. } => {
+                expansion_max = if header.kind == KIND_COMPRESSED { RATIO_MAX } else { 1 };
+                assert!(records_len <= expansion_max * header.len(), "a frame expands to {records_len} bytes");
+                seen += 1;
+            }
             LogItem::Record(record) => {
                 assert!(
-                    bytes[record.offset as usize..].len() >= record.payload.len(),
+                    expansion_max * bytes[record.offset as usize..].len() >= record.payload.len(),
                     "a record outside of its segment"
                 );
                 records.push((sequence, record.zxid));
@@ -41,7 +49,7 @@ pub fn log(bytes: &[u8]) -> u64 {
                 assert!(offset <= bytes.len() as u64, "damage past the end: {offset}");
                 seen += offset;
             }
-            LogItem::Header(_) | LogItem::Frame { .. } | LogItem::Unused { .. } => seen += 1,
+            LogItem::Header(_) | LogItem::Unused { .. } => seen += 1,
         });
     }
     let mut disk = SimDisk::with_files(files);
@@ -49,7 +57,7 @@ pub fn log(bytes: &[u8]) -> u64 {
         && let Ok(mut replay) = index.replay(index.reaches_back_to().unwrap_or(Zxid::ZERO))
     {
         let mut last = None;
-        while let Ok(Some(segment)) = replay.next_segment(&mut disk) {
+        while let Ok(Some(segment)) = replay.next_piece(&mut disk) {
             for record in segment.records() {
                 assert!(last < Some(record.zxid), "{} follows {last:?}", record.zxid);
                 let sequence = segment_sequence(&segment.name).expect("a valid segment name");
@@ -99,12 +107,14 @@ fn written() -> Vec<(String, Vec<u8>)> {
     let disk = SimDisk::new(1);
     let mut options = DurableTreeOptions::new(9);
     options.core.segment_len = 16 << 10;
-    options.core.record_len_max = 1 << 10;
+    options.core.record_len_max = 6 << 10;
+    options.core.usual_record_len = 1 << 10;
     let mut storage =
         DurableTree::over(Box::new(disk.clone()), options, Box::new(|| WallTime(5))).expect("a new folder");
     for path in ["/a", "/a/b", "/c"] {
         storage.create(path, b"data", 1).expect("a new znode");
     }
+    storage.create("/compressed", &b"phrase".repeat(900), 0).expect("a new znode");
     storage.snapshot().expect("no fault");
     storage.set("/c", &[7; 600], 2).expect("a znode");
     storage.delete("/a/b").expect("a znode");

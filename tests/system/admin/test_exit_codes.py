@@ -64,7 +64,8 @@ def test_a_log_without_its_start_is_not_valid(start_server):
     server = start_server({"snapCount": 100, "preAllocSize": 1024})
     client, files = Client(server), lambda kind: sorted(glob.glob(f"{server.data_folder}/zoo-1/{kind}.*"))
     wait_for(
-        "several segments", lambda: client.ask_all(Op.SET_DATA, [set_data_body("/", bytes(20_000), -1)] * 100) and len(files("log")) > 3
+        "several segments",
+        lambda: client.ask_all(Op.SET_DATA, [set_data_body("/", os.urandom(20_000), -1)] * 100) and len(files("log")) > 3,
     )
     server.stop()
     assert zoo_server("log", "verify", server.data_folder).returncode == 0

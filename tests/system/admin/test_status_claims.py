@@ -245,7 +245,7 @@ def test_full_followers_make_the_ensemble_unavailable(mount, new_ensemble):
     followers = [disk for identity, disk in disks.items() if identity != leader]
     for disk in followers:
         fill(disk)
-    wait_for("a refusal", lambda: client.set("/", bytes(500_000)).err != OK)
+    wait_for("a refusal", lambda: client.set("/", os.urandom(500_000)).err != OK)
     wait_for(lambda: table(*everyone), lambda: status(*everyone)["verdict"] == "unavailable")
     assert status(ensemble[leader].address)["verdict"] == "unavailable"
     for disk in followers:

@@ -1,5 +1,6 @@
 """`backup create`, `list` and `verify`, and continuous archiving into a directory."""
 
+import os
 import shutil
 from pathlib import Path
 
@@ -50,7 +51,7 @@ def test_create_continues_its_timeline_after_the_log_was_purged(start_server, tm
     write(server)
     backup("create", server.config_file, "--to", tmp_path)
     client, segment = Client(server), Path(server.data_folder, "zoo-1", "log.0000000000000001")
-    wait_for("the log is purged", lambda: client.set("/", bytes(MIB - 1000)) and not segment.exists())
+    wait_for("the log is purged", lambda: client.set("/", os.urandom(MIB - 1000)) and not segment.exists())
     assert "timeline 1 reaches" in backup("create", server.config_file, "--to", f"{tmp_path}/")
     assert "has a gap" in backup("list", tmp_path, code=1) and "has a gap" in backup("verify", tmp_path)
 
@@ -152,7 +153,7 @@ def test_the_log_is_held_up_to_the_limit_while_the_store_is_away(start_server, t
     first_segment = Path(server.data_folder, "zoo-1", "log.0000000000000001")
     client = Client(server)
     client.create("/large")
-    large = bytes(MIB - 1000)
+    large = os.urandom(MIB - 1000)
 
     def write_until(what, condition, data):
         zxid = 0

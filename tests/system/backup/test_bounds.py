@@ -1,6 +1,7 @@
 """A restore needs bounded memory. A store that hangs takes bounded disk space, and harms no client."""
 
 import json
+import os
 import subprocess
 import sys
 import time
@@ -76,7 +77,7 @@ def test_a_store_that_hangs_fails_no_write_and_fills_no_disk(start_server, new_p
     wait_archived(server, client.set("/", b"").stat["mzxid"])
     proxy.is_away = True
     for _ in range(5 * hold_mib):
-        assert client.set("/", bytes(MIB - 1000)).err == OK
+        assert client.set("/", os.urandom(MIB - 1000)).err == OK
 
     def is_purged():
         # Empty writes only cause snapshots.

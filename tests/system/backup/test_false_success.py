@@ -108,7 +108,9 @@ def test_purge_keeps_what_the_archive_lacks(start_server, tmp_path):
     wait_archived(server, write(server))
     with away(store):
         with Client(server) as client:
-            wait_for("the first segment is full", lambda: client.set("/", bytes(1_000_000)) and len(used_segments(server.data_folder)) > 1)
+            wait_for(
+                "the first segment is full", lambda: client.set("/", os.urandom(1_000_000)) and len(used_segments(server.data_folder)) > 1
+            )
             client.set("/", b"")
         last = write_snapshots(server, 5)
         assert "the archive still needs" in purge()

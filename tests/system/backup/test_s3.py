@@ -1,6 +1,7 @@
 """Archives in S3, behind proxies that fail."""
 
 import contextlib
+import os
 import time
 from pathlib import Path
 
@@ -101,7 +102,7 @@ def test_create_outlasts_the_purges_of_a_busy_server(new_proxy, s3_store, start_
     def wait_for_purge(_):
         with Client(server) as client:
             client.create("/large")
-            wait_for("the files are purged", lambda: client.set("/large", bytes(1_000_000)) and not any(map(Path.exists, files)))
+            wait_for("the files are purged", lambda: client.set("/large", os.urandom(1_000_000)) and not any(map(Path.exists, files)))
         proxy.gate = None
 
     proxy.gate = wait_for_purge

@@ -52,7 +52,7 @@ def methods(server, size):
         segment = settled_segment(disk)
         with traced(disk) as trace:
             for _ in range(COMMITS):
-                assert client.set("/", bytes(size)).err == OK
+                assert client.set("/", os.urandom(size)).err == OK
                 trace.end_step()
             steps = trace.steps(segment)
     assert len(steps) == COMMITS

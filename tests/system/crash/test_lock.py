@@ -82,7 +82,7 @@ def killed_during_write(server, throttle, size):
     wait_for("the log is idle", lambda: is_log_idle(server, client.last_zxid))
     subprocess.run(["sync", "--file-system", server.keys["dataLogDir"]], check=True)
     with throttle.holding():
-        client.push(Op.SET_DATA, set_data_body("/old", b"o" * size, -1))
+        client.push(Op.SET_DATA, set_data_body("/old", os.urandom(size), -1))
         wait_for("the write hangs", lambda: "disk_hanging" in server.mntr().values())
         server.send_signal(signal.SIGKILL)
         yield

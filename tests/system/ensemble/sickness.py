@@ -13,7 +13,7 @@ FOLLOWER, OTHER, LEADER = 1, 2, 3
 # The smallest log segments, and more writes than fit into those that the server has prepared.
 SMALL_LOG = {"preAllocSize": 16 << 10}
 SMALL_LOG_MIB = 48
-VALUE = bytes(256 << 10)
+VALUE = os.urandom(256 << 10)
 
 
 def start(stack, word="ZZZ", config=None, *, network="namespaces", disks=(), megabytes=400):

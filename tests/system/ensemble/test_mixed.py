@@ -253,7 +253,7 @@ def write_much(ensemble, identity):
     """Writes more than a leader keeps for a DIFF. Our limit is 64 MiB, and Apache's is a number of transactions."""
     client = connect(ensemble[identity])
     client.create("/much", b"")
-    for op in ([set_data_body("/much", b"x" * 900_000, -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
+    for op in ([set_data_body("/much", os.urandom(900_000), -1)] * 80, [set_data_body("/much", b"x", -1)] * (COMMIT_LOG + 200)):
         for _, err, _ in client.ask_all(Op.SET_DATA, op, window=8 if len(op) == 80 else 200):
             assert err == OK
     client.end()

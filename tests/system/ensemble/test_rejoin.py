@@ -1,5 +1,6 @@
 """A member with a large tree always comes back: by a DIFF from the leader's log, or without holding two trees."""
 
+import random
 import re
 import signal
 import subprocess
@@ -35,7 +36,9 @@ LONG_SECONDS = 600
 
 
 def value(number, version):
-    return f"value {number} in version {version};".encode().ljust(VALUE_BYTES, b".")
+    """It does not compress, so that the log has the length of its values."""
+    name = f"value {number} in version {version};".encode()
+    return name + random.Random(name).randbytes(VALUE_BYTES - len(name))
 
 
 def put(ensemble, identity, count, version):

@@ -370,7 +370,7 @@ def test_no_files_left(start_server):
     before = files()
     wait_for(
         "the log and the snapshots advance",
-        lambda: writer.set("/w", bytes(500_000)).err == OK and all(now > then for now, then in zip(files(), before)),
+        lambda: writer.set("/w", os.urandom(500_000)).err == OK and all(now > then for now, then in zip(files(), before)),
         every=0,
     )
     said = server.log()

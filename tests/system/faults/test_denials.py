@@ -171,7 +171,7 @@ def test_frozen_disk_without_io_uring(start_server, mount):
     for size in (10, 500_000):
         writer, before = Client(server), server.log().count("has not finished yet")
         with frozen_file_system(disk):
-            writer.push(Op.SET_DATA, set_data_body("/", bytes(size), -1))
+            writer.push(Op.SET_DATA, set_data_body("/", os.urandom(size), -1))
             wait_for("a report", lambda: reader.get("/read").data == b"yes" and server.log().count("has not finished yet") > before)
             assert writer.socket.receive(0.01) is SILENT
         assert writer.take().err == OK

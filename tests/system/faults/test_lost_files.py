@@ -15,7 +15,7 @@ from tests.system.lib.wait import wait_for
 
 # Segments of the shortest possible length, about 20 MiB. The server ticks every 50 ms.
 SMALL = {"preAllocSize": 64, "tickTime": 200, "maxSessionTimeout": 60_000}
-LARGE_VALUE = b"x" * 900_000
+LARGE_VALUE = os.urandom(900_000)
 RESTORED = "restored the lost data files"
 
 

@@ -219,7 +219,7 @@ def test_readers_connect_however_long_the_followers_are_full(new_ensemble, mount
     term, readers = ensemble.term(), [Client(member) for member in ensemble.members.values()]
     for disk in disks.values():
         fill_beside_two_segments(disk)
-    wait_for("a refusal", lambda: readers[0].set("/", bytes(500_000)).err == SYSTEM_ERROR, every=0)
+    wait_for("a refusal", lambda: readers[0].set("/", os.urandom(500_000)).err == SYSTEM_ERROR, every=0)
     for member in 500 * list(ensemble.members.values()):
         with Client(member) as new:
             assert all(reader.exists("/") for reader in [*readers, new])
@@ -287,7 +287,7 @@ def test_members_with_full_disks_are_ready_for_the_chart(new_ensemble, mount):
     for member in ensemble.members.values():
         member.keys |= admin_keys()
     with Client(ensemble[ensemble.start()]) as client:
-        wait_for("a refusal", lambda: client.set("/", bytes(100_000)).err == SYSTEM_ERROR, every=0)
+        wait_for("a refusal", lambda: client.set("/", os.urandom(100_000)).err == SYSTEM_ERROR, every=0)
     for member in ensemble.members.values():
         wait_for("the state", lambda member=member: fetch(member, probe).json()["state"] == "disk_full")
         assert fetch(member, probe).status == 200
@@ -314,7 +314,7 @@ def test_purging_is_turned_off_and_on(new_server, mount):
     check = zoo_server("run", server.config_file, "--check")
     assert check.returncode == 0 and "340 MiB a day" in check.stdout + check.stderr and "340 MiB a day" in server.log()
     with Client(server) as client:
-        wait_for("a refusal", lambda: client.set("/", bytes(100_000)).err == SYSTEM_ERROR, every=0)
+        wait_for("a refusal", lambda: client.set("/", os.urandom(100_000)).err == SYSTEM_ERROR, every=0)
     assert not data_files(disk, "snapshot."), "without purging, more snapshots would only take space"
     server.stop()
     del server.keys["autopurge.purgeInterval"]
@@ -322,7 +322,7 @@ def test_purging_is_turned_off_and_on(new_server, mount):
 
     def accepts_write():
         with Client(server) as client:
-            return client.set("/", bytes(100_000)).err == OK
+            return client.set("/", os.urandom(100_000)).err == OK
 
     wait_for("a write", accepts_write)
     overwrite(server, 2000, 100_000)
@@ -354,7 +354,7 @@ def test_a_long_write_gets_its_segment_or_is_refused_alone(new_ensemble, start_s
     value = os.urandom(20 * MIB)
     with Client(servers[0]) as client:
         assert client.create("/long", value).err == OK
-        assert client.create("/longer", bytes(70 * MIB)).err == SYSTEM_ERROR
+        assert client.create("/longer", os.urandom(70 * MIB)).err == SYSTEM_ERROR
         assert client.create("/short").err == OK
     assert "half of the free disk space" in servers[-1].log()
     for server in servers:

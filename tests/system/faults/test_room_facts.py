@@ -65,7 +65,7 @@ def test_a_shortage_that_has_passed_costs_no_part_of_the_archive(start_server, m
     with Client(server) as client:
         assert client.create("/value0").err == OK
         limit_inodes(disk, 100)
-        wait_for("a refusal", lambda: use_up_inodes(disk) or client.set("/value0", bytes(900_000)).err == SYSTEM_ERROR, every=0)
+        wait_for("a refusal", lambda: use_up_inodes(disk) or client.set("/value0", os.urandom(900_000)).err == SYSTEM_ERROR, every=0)
     wait_for("the cause is named", lambda: "inodes_low" in server.mntr().get("zk_health_warnings", "") and "df -i" in server.log())
     limit_inodes(disk, 10_000)
     write_in_time(server, 10)

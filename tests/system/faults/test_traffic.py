@@ -1,6 +1,7 @@
 """The server moves no byte that it need not. All figures are counts of an emulated cloud volume."""
 
 import collections
+import os
 
 import pytest
 
@@ -66,7 +67,7 @@ def test_a_stop_does_not_read_the_log(new_volume, start_server):
     disk = new_volume(2048)
     server = start_server({"dataDir": disk.folder / "data"})
     with Client(server) as client:
-        assert {client.set("/", bytes(1_000_000)).err for _ in range(40)} == {OK}
+        assert {client.set("/", os.urandom(1_000_000)).err for _ in range(40)} == {OK}
     before = disk.counts()
     assert server.stop()[0] == 0
     assert (disk.counts() - before).read_bytes < 8 * MIB

@@ -1,6 +1,7 @@
 """A write in an io_uring can outlive its process. The next server must neither run beside it, nor fail to start."""
 
 import contextlib
+import os
 
 import pytest
 
@@ -29,7 +30,7 @@ def hanging_write(guest, disk, server):
     guest.start_trace(RING_EVENT)
     guest.run(f"echo {number} wbps=2 >{GROUP}/io.max")
     try:
-        client.push(Op.SET_DATA, set_data_body("/old", STALE * 3000, -1))
+        client.push(Op.SET_DATA, set_data_body("/old", STALE + os.urandom(87_000), -1))
         wait("the write is in the ring", lambda: RING_WRITE.search(guest.trace()))
         holds_for("the write hangs", lambda: not disk.has_received(STALE), 2, every=0.5)
         yield

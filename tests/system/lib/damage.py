@@ -4,6 +4,8 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from tests.system.lib.compression import find
+
 BLOCK = 4096
 
 
@@ -55,5 +57,7 @@ def flip_bit(path, offset, bit=0):
 
 
 def flip_bit_in(path, content):
-    """Flips a bit in the first occurrence of these bytes."""
-    flip_bit(path, path.read_bytes().index(content))
+    """Flips a bit in the first occurrence of these bytes, or in the compressed frame that holds them."""
+    at = find(path.read_bytes(), content)
+    assert at is not None, f"{path} lacks {content}"
+    flip_bit(path, at)

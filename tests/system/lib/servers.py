@@ -43,6 +43,7 @@ from unittest import SkipTest
 
 from tests.system import IS_FUA, IS_LARGE, ROOT
 from tests.system.lib.client import OK, Client
+from tests.system.lib.compression import find
 from tests.system.lib.disks import claim_fua, disk_queue
 from tests.system.lib.logs import DEBUG_NOTATION, LINE
 from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
@@ -423,10 +424,10 @@ class Server:
         return self.log(max(self.log_length() - bytes_max, 0))
 
     def has_on_disk(self, content, pattern="*"):
-        """Whether a data file whose name matches `pattern` contains these bytes."""
+        """Whether a data file whose name matches `pattern` contains these bytes, plain or compressed."""
         for path in Path(self.data_folder).rglob(pattern):
             with suppress(FileNotFoundError, IsADirectoryError):  # a running server renames and deletes files
-                if content in path.read_bytes():
+                if find(path.read_bytes(), content) is not None:
                     return True
         return False
 

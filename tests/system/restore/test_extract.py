@@ -1,5 +1,6 @@
 """`zoo-server backup extract`: a subtree comes back while clients work, and no other znode changes."""
 
+import os
 import signal
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -354,7 +355,7 @@ def test_from_the_servers_own_files_until_a_purge(start_server, tmp_path):
     def take_snapshots(count):
         for _ in range(count):
             before = max(newest_snapshot(), client.last_zxid)
-            wait_for("a snapshot", lambda: client.set("/", bytes(500_000)).err == OK and newest_snapshot() > before)
+            wait_for("a snapshot", lambda: client.set("/", os.urandom(500_000)).err == OK and newest_snapshot() > before)
 
     take_snapshots(4)
     succeeds("purge", server.config_file, "-n", "3")

@@ -1,5 +1,6 @@
 """`zoo-server backup history --values`, and the commands that read the folder of a busy server."""
 
+import os
 import re
 import subprocess
 from pathlib import Path
@@ -59,7 +60,7 @@ def test_values_begin_at_a_snapshot(start_server, tmp_path):
 
     def write():
         values.append(f'"{len(values)}"')
-        assert client.set("/a", values[-1].strip('"').encode()).err == client.set("/large", bytes(300_000)).err == OK
+        assert client.set("/a", values[-1].strip('"').encode()).err == client.set("/large", os.urandom(300_000)).err == OK
         return not (tmp_path / "zoo-1/log.0000000000000001").exists()
 
     wait_for("the first segment is purged", write, every=0)

@@ -1,5 +1,6 @@
 """`zoo-server backup history` shows every way in which a znode can vanish."""
 
+import os
 import re
 from pathlib import Path
 
@@ -39,7 +40,7 @@ def outrun_log(server, client):
     """Writes until the server has purged all of its present log."""
     segments = list(Path(server.data_folder, "zoo-1").glob("log.0*"))
     client.create("/large")
-    wait_for("the log is purged", lambda: client.set("/large", bytes(300_000)) and not any(map(Path.exists, segments)), every=0)
+    wait_for("the log is purged", lambda: client.set("/large", os.urandom(300_000)) and not any(map(Path.exists, segments)), every=0)
 
 
 @pytest.mark.parametrize("lists_paths", ["true", pytest.param("false", marks=pytest.mark.system)])

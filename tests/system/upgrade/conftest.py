@@ -11,6 +11,8 @@ from tests.system.conftest import require
 
 # The release before this one.
 EARLIER = "f37a0519"
+# Whether the data folders have got a new format since then.
+HAS_NEW_FORMAT = True
 
 
 @pytest.fixture(scope="session")

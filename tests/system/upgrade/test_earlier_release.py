@@ -13,10 +13,14 @@ from tests.system.ensemble.scenario import SESSIONS_SURVIVE, back
 from tests.system.ensemble.test_mixed import variety
 from tests.system.lib.client import Client
 from tests.system.lib.commands import zoo_server
+from tests.system.lib.compression import streams
+from tests.system.lib.damage import data_files
 from tests.system.lib.load import Load
 from tests.system.lib.servers import zoo_binary
+from tests.system.lib.wait import wait_for
 from tests.system.lib.web import admin_keys, fetch
-from tests.system.upgrade.conftest import EARLIER
+from tests.system.upgrade.conftest import EARLIER, HAS_NEW_FORMAT
+from tests.system.upgrade.test_later_formats import REFUSAL, state
 
 # The tests share the build of the earlier release.
 pytestmark = [pytest.mark.release, pytest.mark.xdist_group("earlier"), pytest.mark.kazoo, pytest.mark.timeout(1800)]
@@ -64,12 +68,14 @@ def roll(ensemble, load, binary):
 
 @pytest.mark.parametrize("keys", [pytest.param({}, id="static"), pytest.param({"reconfigEnabled": "true"}, id="dynamic")])
 def test_up_and_back_and_up_again_under_load(new_earlier_ensemble, start_load, new_server, earlier, tmp_path, keys):
-    """No write and no session is lost, and the archive stays one timeline that restores the last state."""
+    """No write and no session is lost, and the archive stays one timeline that restores the last state.
+
+    Across a new format, the way back has a test of its own."""
     store = tmp_path / "archive"
     ensemble = new_earlier_ensemble(archiving(store) | keys)
     ensemble.start()
     load = start_load(ensemble)
-    for binary in (zoo_binary(), earlier, zoo_binary()):
+    for binary in [zoo_binary()] if HAS_NEW_FORMAT else [zoo_binary(), earlier, zoo_binary()]:
         roll(ensemble, load, binary)
     load.finish()
     leader = ensemble[ensemble.leader()]
@@ -126,6 +132,46 @@ def test_a_mixed_ensemble_survives_crashes_and_a_lost_disk(new_earlier_ensemble,
         back(ensemble, load, leader.identity)
     assert not unseen, "one release has never led"
     load.finish()
+
+
+@pytest.mark.skipif(not HAS_NEW_FORMAT, reason="the earlier release reads these files")
+def test_the_earlier_release_refuses_a_folder_after_one_write(new_server, earlier):
+    server = new_server()
+    for server.binary in (earlier, zoo_binary()):
+        server.start()
+        assert Client(server).set("/", bytes(50_000)).stat
+        server.stop()
+    before = state(server.data_folder)
+    done = subprocess.run([earlier, "run", server.config_file], capture_output=True, text=True, timeout=30)
+    assert done.returncode == 3 and REFUSAL in done.stderr and state(server.data_folder) == before, done
+
+
+def test_both_releases_continue_and_read_one_archive(new_earlier_ensemble, new_server, earlier, tmp_path):
+    """The later release begins the archive with a compressed snapshot. Then the earlier one leads."""
+    store, ensemble = tmp_path / "archive", new_earlier_ensemble({"snapCount": 20})
+    later = ensemble[2]
+    later.binary = zoo_binary()
+    assert ensemble.start([1, 2]) == 2
+    assert Client(later).create("/text", b"phrase " * 3000).err == 0
+    wait_for("a snapshot", lambda: write(later, 120) and data_files(later.data_folder, "snapshot."))
+    ensemble.shut_down(1, 2)
+    assert any(streams(data_files(later.data_folder, "snapshot.")[-1].read_bytes()))
+    for member in ensemble.members.values():
+        member.keys.update(archiving(store))
+    assert ensemble.start([1, 2]) == 2
+    wait_archived(later, write(later))
+    wait_for("a snapshot in the archive", lambda: list(store.glob("1/part/*")) and list(store.glob("1/snapshot/*")))
+    ensemble.start([3])
+    ensemble.stop(2)
+    leader = ensemble[ensemble.wait_settled()]
+    wait_archived(leader, write(leader))
+    last = persistent_znodes(leader)
+    assert [len(timeline["spans"]) for timeline in timelines(store)] == [1]
+    subprocess.run([earlier, "backup", "verify", store], check=True)
+    restored = new_server(KEYS)
+    restore(store, restored)
+    restored.start()
+    assert persistent_znodes(restored) == last
 
 
 def test_the_way_back_across_a_format_change(new_ensemble, earlier, tmp_path):

@@ -3,6 +3,8 @@
 Apache's server got the znodes that `assert_whole` expects. `imported` is its data folder right after `import`. A server then
 started there with `zoo.backup.keep=forever`, and wrote `archive`. `tree.json` is from `savetree`, and `bench.json` from `bench`.
 `fuzzy` is the folder of a member that was killed right after it had taken the same znodes from an Apache leader.
+`compressed` is the folder of a killed server that had started on `imported`. It has segments and a snapshot of version 2. The
+snapshot has `/text/0` to `/text/2`, and the log after it has the rest.
 """
 
 import shutil
@@ -15,6 +17,8 @@ from tests.system import ROOT
 from tests.system.backup.helpers import backup, restore
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
+from tests.system.lib.compression import streams
+from tests.system.lib.damage import data_files, used_segments
 
 DATA = {"/app": b"top", "/app/secret": b"hidden", "/app/item-0000000001": b"1", "/app/item-0000000002": b"2"}
 ACL = "'digest,'bob:fyVmFCwVbTJYrznoSu1koqYEYF0=\n: cdrwa\n"
@@ -22,7 +26,7 @@ ACL = "'digest,'bob:fyVmFCwVbTJYrznoSu1koqYEYF0=\n: cdrwa\n"
 
 @pytest.fixture
 def sample(tmp_path):
-    for name in ("formats", "fuzzy"):
+    for name in ("formats", "fuzzy", "compressed"):
         subprocess.run(["tar", "--no-same-owner", "-xzf", Path(ROOT, f"tests/data/{name}-0.1.0.tar.gz")], cwd=tmp_path, check=True)
     return tmp_path
 
@@ -47,6 +51,17 @@ def test_an_imported_folder_starts(sample, new_server):
     server.start()
     assert_whole(server)
     assert "importing" not in Path(server.log_file).read_text(), "`origin` says that the import is done"
+
+
+def test_a_folder_with_compressed_frames_starts(sample, new_server):
+    files = data_files(sample / "compressed", "snapshot.")[-1], used_segments(sample / "compressed")[-1]
+    assert all(any(streams(file.read_bytes())) for file in files)
+    server = new_server()
+    shutil.copytree(sample / "compressed", server.data_folder, dirs_exist_ok=True)
+    server.start()
+    assert_whole(server)
+    with Client(server) as client:
+        assert [client.get(f"/text/{number}").data for number in range(6)] == [b"phrase %d, " % number * 2000 for number in range(6)]
 
 
 def test_a_fuzzy_snapshot_is_read(sample, server):

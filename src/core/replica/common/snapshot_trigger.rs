@@ -5,7 +5,7 @@
 //! Without `snapCount`, the limit on transactions grows with the tree ([`txns_for`]). A large tree would otherwise be
 //! saved without rest.
 //!
-//! The limit on log bytes is lower if the last snapshot was small ([`LOG_PER_SNAPSHOT`]). This keeps startup fast.
+//! The limit on log bytes is lower if the tree is small ([`LOG_PER_SNAPSHOT`]). This keeps startup fast.
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
 //!
@@ -25,7 +25,7 @@ const QUICK_REPLAY_TXNS: u64 = 2_000_000;
 const ZNODES_PER_TXN: u64 = 4;
 /// Saving or loading this many bytes of paths and data takes about as long as one more znode.
 const SMALL_ZNODE_LEN: u64 = 512;
-/// The limit for log growth between two snapshots, as a multiple of the last snapshot's size. Snapshots then add
+/// The limit for log growth between two snapshots, as a multiple of a snapshot's size. Snapshots then add
 /// about a sixth to the bytes of the log.
 const LOG_PER_SNAPSHOT: u64 = 8;
 /// The limit for log growth during a snapshot, as a multiple of the memory that old states of znodes may take.
@@ -51,8 +51,8 @@ pub(super) fn weight(view: &View) -> u64 {
     (view.node_count() as u64).max(view.approximate_data_size() / SMALL_ZNODE_LEN)
 }
 
-/// About how long a snapshot of this tree and its `sessions` is. The last snapshot would mislead after the tree has grown or
-/// shrunk.
+/// About how long a snapshot of this tree and its `sessions` is, without compression. The last snapshot would mislead
+/// after the tree has grown or shrunk, and the next one need not compress as well.
 pub fn estimated_len(view: &View, sessions: usize) -> u64 {
     let znodes = view.approximate_data_size() + SNAPSHOT_BYTES_PER_ZNODE * view.node_count() as u64;
     SNAPSHOT_BYTES_MIN + znodes + view.approximate_acl_size() + SNAPSHOT_BYTES_PER_SESSION * sessions as u64
@@ -82,8 +82,6 @@ pub(super) fn growth_max(weight: u64, tree_bytes: u64, free_bytes: u64) -> Growt
 pub(super) struct SnapshotTrigger {
     txns_max: Option<u64>,
     bytes_max: u64,
-    /// Size of the last snapshot.
-    snapshot_len: u64,
     txns: u64,
     bytes: u64,
     is_fired: bool,
@@ -98,8 +96,7 @@ impl SnapshotTrigger {
     /// the tree's size decides. With a `bytes_max` of 0, only the room on the volume limits the bytes.
     pub(super) fn new(txns_max: Option<u64>, bytes_max: u64, seed: u64) -> Self {
         let random = Random::xorshift(seed | 1);
-        let mut trigger =
-            Self { txns_max, bytes_max, snapshot_len: 0, txns: 0, bytes: 0, is_fired: false, draw: 0, random };
+        let mut trigger = Self { txns_max, bytes_max, txns: 0, bytes: 0, is_fired: false, draw: 0, random };
         trigger.reset();
         trigger
     }
@@ -110,12 +107,12 @@ impl SnapshotTrigger {
         self.bytes += bytes;
     }
 
-    /// Whether a snapshot is due for a tree of this [`weight`]. `room_bytes` is the interval that the volume allows.
-    pub(super) fn is_due(&self, weight: u64, room_bytes: u64) -> bool {
+    /// Whether a snapshot is due for a tree of this [`weight`] and [`estimated_len`]. `room_bytes` is the interval that the volume allows.
+    pub(super) fn is_due(&self, weight: u64, snapshot_len: u64, room_bytes: u64) -> bool {
         let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(txns_for(weight)));
         let bytes_max = match self.bytes_max {
             0 => u64::MAX,
-            configured => configured.min((self.snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
+            configured => configured.min((snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
         };
         self.is_fired
             || room_bytes == 0
@@ -126,11 +123,6 @@ impl SnapshotTrigger {
     /// Makes the next snapshot due immediately. Called when the previous snapshot was abandoned.
     pub(super) fn fire(&mut self) {
         self.is_fired = true;
-    }
-
-    /// Stores the size of the snapshot that was just written.
-    pub(super) fn written(&mut self, snapshot_len: u64) {
-        self.snapshot_len = snapshot_len;
     }
 
     /// Resets the counters and picks new random thresholds.
@@ -156,15 +148,15 @@ mod tests {
         for seed in 0..100 {
             let mut trigger = SnapshotTrigger::new(Some(1000), 0, seed);
             trigger.logged(499, 1 << 40);
-            assert!(!trigger.is_due(1 << 30, u64::MAX), "never before half, and bytes do not count without a limit");
+            assert!(!trigger.is_due(1 << 30, 0, u64::MAX), "never before half, and bytes do not count without a limit");
             trigger.logged(502, 0);
-            assert!(trigger.is_due(1 << 30, u64::MAX), "always due at the full limit");
+            assert!(trigger.is_due(1 << 30, 0, u64::MAX), "always due at the full limit");
             trigger.reset();
-            assert!(!trigger.is_due(1 << 30, u64::MAX));
+            assert!(!trigger.is_due(1 << 30, 0, u64::MAX));
         }
         let mut trigger = SnapshotTrigger::new(Some(1000), 4096, 7);
         trigger.logged(1, 4097);
-        assert!(trigger.is_due(1 << 30, u64::MAX), "bytes count where there is a limit");
+        assert!(trigger.is_due(1 << 30, 0, u64::MAX), "bytes count where there is a limit");
     }
 
     #[test]
@@ -173,9 +165,9 @@ mod tests {
             for (znodes, limit) in [(0, 100_000), (50_000, 100_000), (1_000_000, 2_000_000), (10_000_000, 2_500_000)] {
                 let mut trigger = SnapshotTrigger::new(None, 0, seed);
                 trigger.logged(limit / 2, 0);
-                assert!(!trigger.is_due(znodes, u64::MAX));
+                assert!(!trigger.is_due(znodes, 0, u64::MAX));
                 trigger.logged(limit / 2, 0);
-                assert!(trigger.is_due(znodes, u64::MAX));
+                assert!(trigger.is_due(znodes, 0, u64::MAX));
             }
         }
     }
@@ -195,11 +187,10 @@ mod tests {
     fn the_log_size_limit_grows_with_the_snapshot_size() {
         let mut trigger = SnapshotTrigger::new(Some(u64::MAX), 4 << 30, 7);
         let mut grows_to = |snapshot_len: u64| {
-            trigger.written(snapshot_len);
             trigger.reset();
             (1..).find(|_| {
                 trigger.logged(1, 1 << 20);
-                trigger.is_due(1 << 30, u64::MAX)
+                trigger.is_due(1 << 30, snapshot_len, u64::MAX)
             })
         };
         assert!((128..=257).contains(&grows_to(0).expect("MiB")), "a small tree");

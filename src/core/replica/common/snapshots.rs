@@ -57,7 +57,7 @@ impl Snapshots {
     }
 
     pub(super) fn is_due_for(&self, view: &View) -> bool {
-        !self.is_running() && self.trigger.is_due(weight(view), self.interval)
+        !self.is_running() && self.trigger.is_due(weight(view), estimated_len(view, 0), self.interval)
     }
 
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
@@ -150,7 +150,6 @@ impl Snapshots {
         if let Some(expected) = self.expected_len.take().filter(|_| self.running == Some(zxid)) {
             self.excess = (len as f64 / expected as f64).max(1.0);
         }
-        self.trigger.written(len);
     }
 
     /// Cancels a snapshot that was requested but is not being written yet, and makes the next snapshot due at once.
@@ -180,6 +179,6 @@ impl Snapshots {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.trigger.is_due(0, u64::MAX)
+        self.trigger.is_due(0, 0, u64::MAX)
     }
 }

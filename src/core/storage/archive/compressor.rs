@@ -3,27 +3,21 @@
 //! The `snap` crate wants the whole input, and room for the worst case. Mapping that memory for each object cost more
 //! than compressing it. But snappy works on independent blocks, so compressing each at once gives the same bytes.
 
-use snap::raw::{Encoder, max_compress_len};
-
-/// The input length of one of snappy's blocks.
-const BLOCK_LEN: usize = 64 << 10;
-/// Snappy's output starts with the input's length, in groups of seven bits. This bit says that another group follows.
-const MORE: u8 = 0x80;
+use crate::storage::compression::{PIECE_LEN, Packer, stream_start};
 
 /// A body in progress.
 pub(super) struct Compressor {
-    encoder: Encoder,
+    packer: Packer,
     len: usize,
     /// The input of the current block.
     pending: Vec<u8>,
-    scratch: Vec<u8>,
     /// The output of the earlier blocks, without their lengths.
     compressed: Vec<u8>,
 }
 
 impl Compressor {
     pub(super) fn new() -> Self {
-        Self { encoder: Encoder::new(), len: 0, pending: Vec::new(), scratch: Vec::new(), compressed: Vec::new() }
+        Self { packer: Packer::default(), len: 0, pending: Vec::new(), compressed: Vec::new() }
     }
 
     /// The number of bytes before compression.
@@ -34,7 +28,7 @@ impl Compressor {
     #[inline]
     pub(super) fn push(&mut self, mut bytes: &[u8]) {
         self.len += bytes.len();
-        while let Some((first, rest)) = bytes.split_at_checked(BLOCK_LEN - self.pending.len()) {
+        while let Some((first, rest)) = bytes.split_at_checked(PIECE_LEN - self.pending.len()) {
             self.pending.extend_from_slice(first);
             self.end_block();
             bytes = rest;
@@ -43,21 +37,15 @@ impl Compressor {
     }
 
     fn end_block(&mut self) {
-        self.scratch.resize(max_compress_len(self.pending.len()), 0);
-        let end = self.encoder.compress(&self.pending, &mut self.scratch).expect("there is room for the worst case");
-        let start = 1 + self.scratch.iter().take_while(|&byte| byte & MORE != 0).count();
-        self.compressed.extend_from_slice(&self.scratch[start..end]);
+        self.packer.pack(&self.pending, &mut self.compressed);
         self.pending.clear();
     }
 
     /// Returns `header_len` zeros, followed by the body in snappy's raw format. An empty body takes no bytes.
     pub(super) fn finish(mut self, header_len: usize) -> Vec<u8> {
         self.end_block();
-        let (mut front, mut len) = (vec![0; header_len], self.len);
-        while len > 0 {
-            front.push(len as u8 | if len < MORE.into() { 0 } else { MORE });
-            len >>= 7;
-        }
+        let mut front = vec![0; header_len];
+        front.extend(stream_start(self.len).filter(|_| self.len > 0));
         self.compressed.splice(..0, front);
         self.compressed
     }
@@ -65,6 +53,8 @@ impl Compressor {
 
 #[cfg(test)]
 mod tests {
+    use snap::raw::Encoder;
+
     use super::*;
     use crate::random::Random;
 
@@ -72,12 +62,12 @@ mod tests {
     fn any_pieces_give_the_same_bytes_as_the_library() {
         assert_eq!(Compressor::new().finish(3), [0; 3]);
         let mut random = Random::split_mix(1);
-        let edges = [2, 1 << 7, 1 << 14, BLOCK_LEN, BLOCK_LEN + (1 << 7), 1 << 21];
+        let edges = [2, 1 << 7, 1 << 14, PIECE_LEN, PIECE_LEN + (1 << 7), 1 << 21];
         for values in [1, 4, 256] {
             let bytes: Vec<_> = (0..=1 << 21).map(|_| random.below(values) as u8).collect();
             for len in edges.into_iter().flat_map(|edge| edge - 1..=edge + 1) {
                 let expected = Encoder::new().compress_vec(&bytes[..len]).unwrap();
-                for piece_len in [77, BLOCK_LEN, len] {
+                for piece_len in [77, PIECE_LEN, len] {
                     let mut body = Compressor::new();
                     bytes[..len].chunks(piece_len).for_each(|piece| body.push(piece));
                     assert!(body.finish(3)[3..] == expected, "{len} bytes with {values} values, by {piece_len}");

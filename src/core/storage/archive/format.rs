@@ -5,7 +5,7 @@
 //! timeline.N                   the first link of timeline N
 //! N/log/ZXID                   the link that follows ZXID: records, or a gap
 //! N/snapshot/ZXID              the manifest of a snapshot; it is written after its parts
-//! N/part/ZXID.UPLOAD.NUMBER    whole frames of a snapshot file, as it lies on the writer's disk
+//! N/part/ZXID.UPLOAD.NUMBER    whole frames of a snapshot file of version 1, which has only plain frames
 //! N/spare/start, N/spare/ZXID  copies of the first link and of the manifests
 //! N/keep/PERIOD                empty: a server's `zoo.backup.keep`, in decimal milliseconds or `forever`
 //! ```
@@ -33,6 +33,7 @@ use bytes::Bytes;
 
 use super::compressor::Compressor;
 use crate::ids::Zxid;
+use crate::storage::compression::expand;
 use crate::storage::log::format::{get_u32, get_u64, put_u32, put_u64};
 use crate::time::WallTime;
 use crate::wire::jute::Reader;
@@ -55,8 +56,6 @@ const CRC: usize = 96;
 /// The length of a header. A gap is the only log object of this length, so a listing shows the gaps.
 pub(super) const HEADER_LEN: usize = 100;
 const RECORD_HEADER_LEN: usize = 12;
-/// Snappy cannot compress better than this. The limit keeps a small hostile object from allocating gigabytes.
-const RATIO_MAX: usize = 22;
 
 /// Whether this begins like [`MARKER`], but names a higher format version.
 pub(super) fn is_later_marker(marker: &[u8]) -> bool {
@@ -186,12 +185,11 @@ pub(super) fn body(object: &[u8]) -> Result<Vec<u8>, &'static str> {
     if crc32fast::hash(body) != get_u32(object, BODY_CRC) {
         return Err("its body does not match its CRC");
     }
-    if body.is_empty() {
-        return Ok(Vec::new());
+    let mut plain = Vec::new();
+    if !body.is_empty() {
+        expand(body, usize::MAX, &mut plain).map_err(|_| "its body cannot be decompressed")?;
     }
-    let is_possible = snap::raw::decompress_len(body).is_ok_and(|len| len / RATIO_MAX <= body.len());
-    let decompressed = is_possible.then(|| snap::raw::Decoder::new().decompress_vec(body).ok());
-    decompressed.flatten().ok_or("its body cannot be decompressed")
+    Ok(plain)
 }
 
 /// The header of an object in a timeline's chain: its start, records or a gap.

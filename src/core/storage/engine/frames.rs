@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::mem;
 
 use super::background::Background;
+use super::compressing::Compressing;
 use super::interface::Report;
 use super::new_segment::with_header;
 use super::{LogCore, MERGE_LEN_MAX, TOKEN_APPEND};
@@ -83,12 +84,13 @@ impl Frames {
         self.queue.pop_front()
     }
 
-    /// Builds the next frame in advance: merges queued batches and computes the checksums. Does nothing if the first
+    /// Builds the next frame in advance: merges, checksums and compresses queued batches. Does nothing if the first
     /// batch does not fit into the `space` bytes that are left in the current segment.
-    fn prepare_frame(&mut self, space: u64) {
+    fn prepare_frame(&mut self, space: u64, compressing: &mut Compressing) {
         if self.queue.front().is_some_and(|front| front.frame_len() <= space as usize) {
             self.merge_into_front(space);
-            self.queue[0].prepare(self.end.chain);
+            let packer = compressing.packer_for(&self.queue[0]);
+            self.queue[0].prepare(self.end.chain, packer);
         }
     }
 
@@ -125,7 +127,7 @@ impl LogCore {
         let is_at_barrier = self.controls.barrier().is_some_and(|after| self.frames.end.zxid >= after);
         let rest = self.rest_of_segment();
         if is_at_barrier || self.is_appending() || self.zeros_in_the_way(frame_len) {
-            self.frames.prepare_frame(rest);
+            self.frames.prepare_frame(rest, &mut self.compressing);
             return Ok(false);
         }
         if self.waits_to_leave_links(disk)? {
@@ -162,7 +164,14 @@ impl LogCore {
         let (file, segment_len) = (segment.file, segment.len);
         let before = self.frames.end;
         let first = batch.first();
-        let (mut block, after) = batch.seal(self.log_id, before, !self.options.force_sync);
+        let plain_len = batch.frame_len();
+        let is_worth_a_try = self.compressing.is_worth_a_try(&batch);
+        let packer = self.compressing.packer_for(&batch);
+        let (mut block, after) = batch.seal(self.log_id, before, !self.options.force_sync, packer);
+        if is_worth_a_try {
+            self.compressing.record_outcome(block.len() < plain_len);
+            self.segments.record_saving(before.sequence, (plain_len - block.len()) as u64);
+        }
         self.zeroing.record_frame(block.len());
         self.activity.record_frame(block.len());
         let mut offset = before.offset;
@@ -174,6 +183,7 @@ impl LogCore {
                 segment_len,
                 zxid_first: first,
                 previous,
+                previous_saving: self.segments.saving(previous.sequence),
             };
             block = with_header(&header, &block);
             offset = 0;
@@ -205,6 +215,7 @@ impl LogCore {
             // This write included the segment header. If `force_sync` is on, the header is now durable.
             segment.opened = self.options.force_sync;
         }
+        self.compressing.record_write(append.after.offset - append.offset, took);
         self.frames.durable = append.after;
         if self.options.force_sync {
             self.frames.synced = self.frames.durable;

@@ -35,7 +35,7 @@ pub struct Options {
     /// The number of snapshots to keep (`autopurge.snapRetainCount`), or 0 to keep all. The log after the oldest kept
     /// snapshot is kept too.
     pub snapshots_retained: usize,
-    /// Whether a purge also keeps as much log as the newest snapshot is long. A returning learner then gets a DIFF
+    /// Whether a purge also keeps as much log as a plain snapshot is long. A returning learner then gets a DIFF
     /// whenever that is the shorter way. A lack of disk space ends this until the next snapshot.
     pub keeps_log_for_learners: bool,
     /// Every segment is sized for records with a payload of this many bytes. A longer record gets a longer segment when it

@@ -9,7 +9,7 @@
 //!
 //! Group commit needs no timer. The log core writes records in units called frames, and only one frame at a time. The
 //! batches that arrive during a write are merged into the next frame. Its checksum is computed while the disk is still
-//! busy, so the next write can start immediately.
+//! busy, so the next write can start immediately. So is its compression, where that pays (`compressing`).
 //!
 //! While a frame is being written, at most one background operation runs. The background operations are preallocating
 //! or zero-filling a segment, writing part of a snapshot, deleting old files, and updating `log.marker`. That file
@@ -38,6 +38,7 @@
 //! Programs that copy the files do no harm, and get what they expect (`touched`, `dates`, `links`).
 mod activity;
 mod background;
+mod compressing;
 mod controls;
 mod dates;
 mod frames;
@@ -71,6 +72,7 @@ use std::time::Duration;
 
 use self::activity::Activity;
 use self::background::BackgroundSlot;
+use self::compressing::Compressing;
 use self::controls::{Control, Controls};
 use self::frames::Frames;
 use self::guard::Guard;
@@ -111,6 +113,7 @@ pub struct LogCore {
 
     // The state of the append path.
     frames: Frames,
+    compressing: Compressing,
     segments: Segments,
     space: LogSpace,
     gauge: RoomGauge,

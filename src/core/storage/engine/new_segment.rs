@@ -49,7 +49,7 @@ pub(super) fn begin_segment(
     let before = Position { sequence, offset: SEGMENT_HEADER_LEN as u64, ..link };
     let zxid_first = records.as_ref().and_then(BatchBuilder::first).unwrap_or(link.zxid);
     let (frame, after) = match records.and_then(BatchBuilder::finish) {
-        Some(batch) => batch.seal(log_id, before, false),
+        Some(batch) => batch.seal(log_id, before, false, None),
         None => base_frame(log_id, before),
     };
     let name = segment_name(sequence);
@@ -63,7 +63,7 @@ pub(super) fn begin_segment(
     // It holds only this frame, so that the next one gets its length from the plan.
     let len = (SEGMENT_HEADER_LEN + frame.len()) as u64;
     let file = disk.create(NEW_NAME, len)?;
-    let header = SegmentHeader { log_id, sequence, segment_len: len, zxid_first, previous: link };
+    let header = SegmentHeader { log_id, sequence, segment_len: len, zxid_first, previous: link, previous_saving: 0 };
     let block = with_header(&header, &frame);
     let write = Operation::Write { offset: 0, block, durable: true };
     let written = perform_now(disk, file, write).and_then(|()| sync_now(disk, file));

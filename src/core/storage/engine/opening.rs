@@ -5,6 +5,7 @@ use std::mem;
 
 use super::activity::Activity;
 use super::background::BackgroundSlot;
+use super::compressing::Compressing;
 use super::controls::Controls;
 use super::frames::Frames;
 use super::guard::{FileKind, Guard};
@@ -64,7 +65,8 @@ impl LogCore {
             lifecycle: Lifecycle::Open,
             is_unloaded: false,
             frames: Frames::after(end),
-            segments: Segments::new(current, next, tail.segments, lens),
+            compressing: Compressing::default(),
+            segments: Segments::new(current, next, tail.segments, lens, tail.savings),
             space: LogSpace::new(),
             gauge: RoomGauge::new(),
             controls: Controls::default(),
@@ -121,6 +123,7 @@ impl LogCore {
         self.is_unloaded = old.is_unloaded;
         self.reports = old.reports;
         self.space.continue_from(&old.space);
+        self.compressing = old.compressing;
         self.controls = old.controls;
         self.controls.limit_barriers(durable);
         self.guard.continue_from(old.guard);

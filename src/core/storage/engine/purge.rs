@@ -140,7 +140,9 @@ impl LogCore {
     /// Selects the files to purge, like Apache's `PurgeTxnLog`: the surplus snapshots, and the segments that none of
     /// the retained snapshots needs.
     pub(super) fn choose_purge(&mut self) {
-        self.purge.spare_bytes = if self.options.keeps_log_for_learners { self.snapshots.newest_len } else { 0 };
+        // A learner gets the snapshot without compression.
+        let sent_len = self.estimate().max(self.snapshots.newest_len);
+        self.purge.spare_bytes = if self.options.keeps_log_for_learners { sent_len } else { 0 };
         self.choose_snapshots();
         self.choose_segments(0);
     }
@@ -196,8 +198,10 @@ impl LogCore {
 
     fn choose_snapshots_before(&mut self, oldest: Zxid) {
         let surplus = self.snapshots.on_disk.partition_point(|&zxid| zxid < oldest);
-        self.purge.pending_bytes += surplus as u64 * self.snapshots.newest_len;
-        self.purge.chosen.extend(self.snapshots.on_disk.drain(..surplus).map(snapshot_name));
+        for name in self.snapshots.on_disk.drain(..surplus).map(snapshot_name) {
+            self.purge.pending_bytes += self.gauge.len_of(&name).unwrap_or(self.snapshots.newest_len);
+            self.purge.chosen.extend([name]);
+        }
     }
 
     /// Purges the segments that only the previous hold has kept, without waiting for the next snapshot.
@@ -228,12 +232,13 @@ impl LogCore {
         self.segments.len_of(held).min(bytes_max)
     }
 
-    /// Estimates the size of the log after `zxid`, or returns `None` if some of it is purged.
+    /// Estimates the size of the log after `zxid` without compression, or returns `None` if some of it is purged.
     pub(super) fn bytes_after(&self, zxid: Zxid) -> Option<u64> {
         let (in_use, end) = (&self.segments.in_use, self.frames.end);
         let at = in_use.iter().rposition(|&(_, base)| base <= zxid)?;
         let len_of = |&segment: &(u64, Zxid)| {
-            if segment.0 == end.sequence { end.offset } else { self.segments.len_of(&[segment]) }
+            let stored = if segment.0 == end.sequence { end.offset } else { self.segments.len_of(&[segment]) };
+            stored + self.segments.saving(segment.0)
         };
         let (base, last) = (in_use[at].1, in_use.get(at + 1).map_or(end.zxid, |&(_, base)| base));
         // Zxids count records only within one epoch. The first record of a log follows the zxid 0.

@@ -110,10 +110,15 @@ impl RoomGauge {
         self.note_changed_files();
     }
 
+    /// The length of a file at the last measurement.
+    pub(super) fn len_of(&self, name: &str) -> Option<u64> {
+        self.lens.as_ref()?.get(name).copied()
+    }
+
     pub(super) fn size_of<'a>(&self, names: impl IntoIterator<Item = &'a String>) -> Files {
         let mut files = Files::default();
         for name in names {
-            let len = self.lens.as_ref().and_then(|lens| lens.get(name)).copied().unwrap_or(0);
+            let len = self.len_of(name).unwrap_or(0);
             *if is_beside_snapshots(name) { &mut files.snapshots } else { &mut files.log } += len;
         }
         files

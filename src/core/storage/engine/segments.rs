@@ -40,6 +40,8 @@ pub(super) struct Segments {
     pub(super) in_use: Vec<(u64, Zxid)>,
     /// The length of each segment in use, by its sequence number.
     lens: BTreeMap<u64, u64>,
+    /// The bytes that compression has saved in each of them.
+    savings: BTreeMap<u64, u64>,
 }
 
 impl Segments {
@@ -48,8 +50,17 @@ impl Segments {
         next: Next,
         in_use: Vec<(u64, Zxid)>,
         lens: BTreeMap<u64, u64>,
+        savings: BTreeMap<u64, u64>,
     ) -> Self {
-        Self { current, next, retired: Vec::new(), in_use, lens }
+        Self { current, next, retired: Vec::new(), in_use, lens, savings }
+    }
+
+    pub(super) fn record_saving(&mut self, sequence: u64, bytes: u64) {
+        *self.savings.entry(sequence).or_default() += bytes;
+    }
+
+    pub(super) fn saving(&self, sequence: u64) -> u64 {
+        self.savings.get(&sequence).copied().unwrap_or(0)
     }
 
     /// Adds the current segment to those in use. `base` is the zxid before its first record.
@@ -62,6 +73,7 @@ impl Segments {
     /// Takes the oldest segment out of use. Returns its sequence number and its length.
     pub(super) fn remove_oldest(&mut self) -> (u64, u64) {
         let (sequence, _) = self.in_use.remove(0);
+        self.savings.remove(&sequence);
         (sequence, self.lens.remove(&sequence).unwrap_or(0))
     }
 

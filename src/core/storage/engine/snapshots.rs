@@ -339,11 +339,6 @@ impl LogCore {
             self.submit_background(disk, job.file, Operation::Sync, Background::SnapshotSync)?;
             return Ok(Work::InFlight);
         }
-        let len = match self.pace(job) {
-            Pace::InTime => SNAPSHOT_SLICE_LEN,
-            Pace::Behind => self.activity.slice_len(SNAPSHOT_SLICE_LEN..=LONG_SLICE_LEN),
-            Pace::FarBehind | Pace::Awaited => LONG_SLICE_LEN,
-        };
         match job.step {
             SnapshotStep::Header | SnapshotStep::Records => {
                 let mut block = job.block.take().unwrap_or_else(|| BlockBuf::zeroed(0));
@@ -351,17 +346,10 @@ impl LogCore {
                 if matches!(job.step, SnapshotStep::Header) {
                     job.writer.header(&mut block);
                     job.step = SnapshotStep::Records;
-                } else {
-                    job.payload.clear();
-                    let source = job.source.as_mut().expect("the footer is not written");
-                    let count = source.fill(&mut job.payload, len);
-                    if count > 0 {
-                        job.writer.records_frame(&job.payload, count, &mut block);
-                    } else {
-                        job.writer.footer(&mut block);
-                        job.source = None;
-                        job.step = SnapshotStep::Sync;
-                    }
+                } else if !self.encode_slice(job, &mut block) {
+                    job.writer.footer(&mut block);
+                    job.source = None;
+                    job.step = SnapshotStep::Sync;
                 }
                 job.unsynced += block.len() as u64;
                 self.purge.count_written(block.len());
@@ -379,6 +367,30 @@ impl LogCore {
             SnapshotStep::Publish if self.frames.durable.zxid < job.info.zxid => Ok(Work::InFlight),
             SnapshotStep::Publish => Ok(if self.sync_log(disk, job.info.zxid)? { Work::InFlight } else { Work::Done }),
         }
+    }
+
+    /// Encodes the next records into `block`. Returns whether there were any.
+    fn encode_slice(&mut self, job: &mut SnapshotJob, block: &mut BlockBuf) -> bool {
+        let pace = self.pace(job);
+        let len = match pace {
+            Pace::InTime => SNAPSHOT_SLICE_LEN,
+            Pace::Behind => self.activity.slice_len(SNAPSHOT_SLICE_LEN..=LONG_SLICE_LEN),
+            Pace::FarBehind | Pace::Awaited => LONG_SLICE_LEN,
+        };
+        // A snapshot that hurries is compressed only where that makes it faster, or where its length matters more.
+        let is_wanted = pace == Pace::InTime || self.is_short_of_room() || self.compressing.is_disk_slow();
+        let source = job.source.as_mut().expect("the footer is not written");
+        job.payload.clear();
+        let count = source.fill(&mut job.payload, if is_wanted { job.writer.filling_len(len) } else { len });
+        if count == 0 {
+            return false;
+        }
+        if is_wanted || self.compressing.pays_for(job.payload.len() / count as usize) {
+            job.writer.compressed_frame(&job.payload, count, self.compressing.packer(), block);
+        } else {
+            job.writer.records_frame(&job.payload, count, block);
+        }
+        true
     }
 
     pub(super) fn complete_snapshot(&mut self, block: Option<BlockBuf>, result: Result<(), DiskError>) {

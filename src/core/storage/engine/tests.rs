@@ -1,6 +1,7 @@
 //! Tests the log core on a simulated disk, driven as the log thread drives it.
 
 mod background;
+mod compressed;
 mod copies;
 mod hold;
 mod lost;
@@ -14,6 +15,7 @@ mod write_retry;
 
 use super::*;
 use crate::ids::Epoch;
+use crate::random::Random;
 use crate::storage::UnrepairedLog;
 use crate::storage::disk::{BLOCK_LEN, DiskError};
 use crate::storage::epochs::{self, EpochChange, Epochs};
@@ -83,7 +85,7 @@ fn tail_of(disk: &SimDisk, from: Zxid) -> Result<(LogTail, Records), StorageErro
     let index = LogIndex::read(&mut disk)?;
     let mut replay: Replay<'_> = index.replay(from)?;
     let mut records = Vec::new();
-    while let Some(segment) = replay.next_segment(&mut disk)? {
+    while let Some(segment) = replay.next_piece(&mut disk)? {
         records.extend(segment.records().map(|record| (record.zxid, record.payload.to_vec())));
     }
     Ok((replay.finish(&mut disk)?.0, records))
@@ -300,7 +302,10 @@ fn granted_space_suffices_for_batches_of_any_size() {
                 if builder.cost() + 7000 > rig.core.options().batch_cost_max() {
                     break;
                 }
-                builder.push(Zxid(rig.next), &vec![1; ((state >> 20).wrapping_mul(index + 1) % 6001) as usize]);
+                builder.push(
+                    Zxid(rig.next),
+                    &Random::new(state ^ index).bytes(((state >> 20).wrapping_mul(index + 1) % 6001) as usize),
+                );
                 rig.next += 1;
             }
             let batch = builder.finish().expect("some records");
@@ -383,7 +388,9 @@ fn read_numbers(disk: &SimDisk, zxid: Zxid) -> Vec<i64> {
     let mut reader = SnapshotReader::open(&mut disk, zxid).expect("a valid snapshot");
     let mut numbers = Vec::new();
     while let Some(frame) = reader.next_frame(&mut disk).expect("a valid snapshot") {
-        numbers.extend(frame.payload().as_chunks().0.iter().copied().map(i64::from_be_bytes));
+        numbers.extend(
+            frame.payload(&mut Vec::new()).expect("valid").as_chunks().0.iter().copied().map(i64::from_be_bytes),
+        );
     }
     reader.close(&mut disk);
     numbers

@@ -15,7 +15,7 @@ use crate::storage::blocking::{read_range, remove_if_present};
 use crate::storage::disk::{Disk, DiskError};
 use crate::storage::error::StorageError;
 use crate::storage::log::format::{Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, segment_name, segment_sequence};
-use crate::storage::log::scan::{Frame, FrameCheck, check_frame};
+use crate::storage::log::scan::{Frame, FrameCheck, check_frame_within};
 use crate::storage::log::{BatchBuilder, LogIndex};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::snapshot_zxid;
@@ -201,7 +201,7 @@ fn find_surviving(
     let bytes = read_range(disk, &name, 0, len as usize)?;
     let mut link = Position { sequence: header.sequence, offset: SEGMENT_HEADER_LEN as u64, ..header.previous };
     loop {
-        let frame = match check_frame(&bytes, link.offset as usize, log_id, link) {
+        let frame = match check_frame_within(&bytes, 0, link.offset as usize, log_id, link, to) {
             FrameCheck::Good(frame) => frame,
             FrameCheck::Bad { offset, what } => return Err(StorageError::damaged(name, offset, what)),
             FrameCheck::Blank | FrameCheck::Torn { .. } => {

@@ -9,17 +9,23 @@
 //!
 //! The log core does this in two steps. First, `Batch::prepare` computes the CRCs of the records and of the complete
 //! sectors. These CRCs stay valid if more batches are merged into the frame. Then `Batch::seal` completes the frame.
+//! With a [`Packer`], both steps also compress the records, and the frame stores them in that form if that is worth it.
 //!
 //! Until it gets its CRCs, a batch does not depend on its position in the log. So batches can be built independently,
 //! and merged or split at record boundaries. Computing a frame's CRCs takes 200 µs per MiB (measured). The log core
 //! does this work while the disk writes the previous frame.
 
 use super::format::{
-    FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
-    SECTOR_LEN, batch_cost, get_u32, get_u64, put_u32, put_u64, record_crc, record_field, seal_sectors,
+    FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_COMPRESSED, KIND_RECORDS, Position,
+    RECORD_HEADER_LEN, SECTOR_LEN, batch_cost, get_u32, get_u64, put_u32, put_u64, record_crc, record_field,
+    seal_sectors,
 };
 use crate::ids::Zxid;
+use crate::storage::compression::{PIECE_LEN, PLAIN_LEN_MAX, Packer, is_worth_it, stream_start};
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
+
+/// Fewer bytes than this wait for more records, because short pieces compress badly.
+const PIECE_LEN_MIN: usize = PIECE_LEN / 4;
 
 /// A sequence of log records with increasing zxids. The records already have their on-disk layout, but are not yet
 /// linked into the CRC chain.
@@ -55,20 +61,31 @@ impl Buffer {
         let Self::Aligned(block) = self else { unreachable!("it was just aligned") };
         block
     }
+
+    /// The records, followed by zeros if they are aligned.
+    fn records_mut(&mut self) -> &mut [u8] {
+        match self {
+            Self::Plain(records) => records,
+            Self::Aligned(block) => &mut block.bytes_mut()[FRAME_HEADER_LEN..],
+        }
+    }
 }
 
-/// Checksums that are computed in advance, before [`Batch::seal`] is called. They stay valid when more records are
+/// What is computed in advance, before [`Batch::seal`] is called. It stays valid when more records are
 /// appended to the batch, but not after other changes to it.
 #[derive(Debug, Default)]
 struct Prepared {
     /// The chained CRC of the record that precedes this batch.
     chain_before: u32,
-    /// The chained CRC of the last record before offset `end`.
+    /// The chained CRC of the last record that has one.
     chain: u32,
-    /// The offset up to which the records' CRCs have been computed. It is 0 if no CRC has been computed yet.
-    end: usize,
-    /// CRCs of the complete sectors between the first record and `end`.
+    /// The bytes of records that have their CRCs.
+    chained_len: usize,
+    /// CRCs of the first complete sectors of the plain records.
     sectors: Vec<u32>,
+    /// The first `packed_len` bytes of the records, compressed.
+    packed: Vec<u8>,
+    packed_len: usize,
 }
 
 impl Batch {
@@ -162,45 +179,97 @@ impl Batch {
         Some(front)
     }
 
-    /// Computes CRCs in advance, so that [`Self::seal`] has less work to do. It computes the CRC of each record and of
-    /// each complete sector. The record CRCs form a chain that starts from `chain_before`. More records may still be
-    /// merged into the batch afterwards.
-    pub(crate) fn prepare(&mut self, chain_before: u32) {
-        let Prepared { chain_before: known, chain, end, sectors } = &mut self.prepared;
-        if *end == 0 || *known != chain_before {
-            *known = chain_before;
-            *chain = chain_before;
-            *end = FRAME_HEADER_LEN;
-            sectors.clear();
+    /// Works in advance, so that [`Self::seal`] has less to do. The record CRCs form a chain that starts from
+    /// `chain_before`. More records may still be merged into the batch afterwards.
+    pub(crate) fn prepare(&mut self, chain_before: u32, packer: Option<&mut Packer>) {
+        self.chain_records(chain_before);
+        if let Some(packer) = packer.filter(|_| self.records_len() <= PLAIN_LEN_MAX) {
+            self.pack(packer, PIECE_LEN_MIN);
+            if is_worth_it(self.prepared.packed.len(), self.prepared.packed_len) {
+                return;
+            }
         }
-        let bytes = self.buffer.align().bytes_mut();
-        while *end < self.end {
-            let len = RECORD_HEADER_LEN + get_u32(bytes, *end + record_field::LEN) as usize;
-            *chain = record_crc(*chain, &bytes[*end..*end + len]);
-            put_u32(bytes, *end + record_field::CRC, *chain);
-            *end += len;
-        }
+        let sectors = &mut self.prepared.sectors;
         let known = FRAME_HEADER_LEN + sectors.len() * SECTOR_LEN;
-        sectors.extend(bytes[known..*end].as_chunks::<SECTOR_LEN>().0.iter().map(|sector| crc32fast::hash(sector)));
+        let (complete, _) = self.buffer.align().bytes()[known..self.end].as_chunks::<SECTOR_LEN>();
+        sectors.extend(complete.iter().map(|sector| crc32fast::hash(sector)));
     }
 
-    /// Completes the frame and its CRCs. Returns its bytes and the position after it.
+    /// Gives each record its CRC.
+    fn chain_records(&mut self, chain_before: u32) {
+        if self.prepared.chained_len == 0 || self.prepared.chain_before != chain_before {
+            self.prepared = Prepared { chain_before, chain: chain_before, ..Prepared::default() };
+        }
+        let records_len = self.records_len();
+        let Prepared { chain, chained_len: at, .. } = &mut self.prepared;
+        let bytes = self.buffer.records_mut();
+        while *at < records_len {
+            let len = RECORD_HEADER_LEN + get_u32(bytes, *at + record_field::LEN) as usize;
+            *chain = record_crc(*chain, &bytes[*at..*at + len]);
+            put_u32(bytes, *at + record_field::CRC, *chain);
+            *at += len;
+        }
+        assert_eq!(*at, records_len, "the chain ends where the records do");
+    }
+
+    /// Compresses the records that have got their CRCs since the last call, if they have at least `len_min` bytes.
+    fn pack(&mut self, packer: &mut Packer, len_min: usize) {
+        let Prepared { chained_len, packed, packed_len, .. } = &mut self.prepared;
+        if *chained_len - *packed_len >= len_min {
+            packer.pack(&self.buffer.records_mut()[*packed_len..*chained_len], packed);
+            *packed_len = *chained_len;
+        }
+    }
+
+    /// A frame with the compressed records, and the length of their stream. `None` if that is not worth it.
+    fn compress(&mut self, packer: &mut Packer) -> Option<(BlockBuf, usize)> {
+        if self.records_len() > PLAIN_LEN_MAX {
+            return None;
+        }
+        self.pack(packer, 1);
+        let start: Vec<u8> = stream_start(self.records_len()).collect();
+        let packed = &self.prepared.packed;
+        let stored_len = start.len() + packed.len();
+        let len = FrameLayout::of(stored_len).len;
+        is_worth_it(len, self.frame_len()).then(|| {
+            let mut block = BlockBuf::zeroed(len);
+            let stream = &mut block.bytes_mut()[FRAME_HEADER_LEN..][..stored_len];
+            stream[..start.len()].copy_from_slice(&start);
+            stream[start.len()..].copy_from_slice(packed);
+            (block, stored_len)
+        })
+    }
+
+    /// Completes the frame and its CRCs. Returns its bytes and the position after it. It is never longer than
+    /// [`Self::frame_len`].
     ///
     /// `before` holds the offset at which the frame will be written, and the CRC of the record that precedes it.
-    pub(crate) fn seal(mut self, log_id: u64, before: Position, unsynced: bool) -> (BlockBuf, Position) {
+    pub(crate) fn seal(
+        mut self,
+        log_id: u64,
+        before: Position,
+        unsynced: bool,
+        packer: Option<&mut Packer>,
+    ) -> (BlockBuf, Position) {
         assert!(self.first > before.zxid, "batch {} appended after {}", self.first, before.zxid);
-        self.prepare(before.chain);
-        let Prepared { chain, end, sectors, .. } = self.prepared;
-        assert_eq!(end, self.end, "the chain ends where the records do");
-        let layout = FrameLayout::of(end - FRAME_HEADER_LEN);
-        let Buffer::Aligned(mut block) = self.buffer else { unreachable!("a prepared batch is aligned") };
+        self.chain_records(before.chain);
+        let records_len = self.records_len();
+        let (kind, mut block, stored_len, sectors) = match packer.and_then(|packer| self.compress(packer)) {
+            Some((block, stored_len)) => (KIND_COMPRESSED, block, stored_len, &[][..]),
+            None => {
+                let block = std::mem::replace(self.buffer.align(), BlockBuf::zeroed(0));
+                (KIND_RECORDS, block, records_len, &self.prepared.sectors[..])
+            }
+        };
+        let chain = self.prepared.chain;
+        let layout = FrameLayout::of(stored_len);
         let frame = block.bytes_mut();
         let header = FrameHeader {
             log_id,
             sequence: before.sequence,
             block: (before.offset / BLOCK_LEN as u64) as u32,
             blocks: (layout.len / BLOCK_LEN) as u32,
-            records_len: (end - FRAME_HEADER_LEN) as u32,
+            stored_len: stored_len as u32,
             records: self.records,
             chain_before: before.chain,
             chain_after: chain,
@@ -208,10 +277,10 @@ impl Batch {
             zxid_first: self.first,
             zxid_last: self.last,
             flags: if unsynced { FLAG_UNSYNCED } else { 0 },
-            kind: KIND_RECORDS,
+            kind,
         };
         header.encode(frame);
-        seal_sectors(frame, layout, &sectors);
+        seal_sectors(frame, layout, sectors);
         let after =
             Position { offset: before.offset + layout.len as u64, chain, zxid: self.last, sequence: before.sequence };
         (block, after)
@@ -228,7 +297,7 @@ pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) 
         sequence: before.sequence,
         block: (before.offset / BLOCK_LEN as u64) as u32,
         blocks: (layout.len / BLOCK_LEN) as u32,
-        records_len: 0,
+        stored_len: 0,
         records: 0,
         chain_before: before.chain,
         chain_after: before.chain,
@@ -376,7 +445,7 @@ mod tests {
 
     fn unseal(batch: Batch) -> Vec<(Zxid, Vec<u8>)> {
         let before = Position { sequence: 1, offset: 4096, chain: 5, zxid: Zxid::ZERO };
-        let (block, after) = batch.seal(7, before, false);
+        let (block, after) = batch.seal(7, before, false, None);
         let mut segment = vec![0; 4096];
         segment.extend_from_slice(block.bytes());
         let FrameCheck::Good(frame) = check_frame(&segment, 4096, 7, before) else { panic!("a sealed frame is valid") };
@@ -407,30 +476,42 @@ mod tests {
                 whole.merge(&batch(part));
             }
             prepare(&mut whole);
-            whole.seal(7, before, false)
+            whole.seal(7, before, false, None)
         };
         let (plain, end) = merged(Box::new(|_| {}));
         let mut calls = 0;
         for prepare in [
-            Box::new(|batch: &mut Batch| batch.prepare(5)) as Box<dyn FnMut(&mut Batch)>,
+            Box::new(|batch: &mut Batch| batch.prepare(5, None)) as Box<dyn FnMut(&mut Batch)>,
             // The log core may skip `prepare` between two merges, so this case calls it only every other time.
             Box::new(move |batch| {
                 calls += 1;
                 if calls % 2 == 1 {
-                    batch.prepare(5);
+                    batch.prepare(5, None);
                 }
             }),
             // This case passes the wrong starting CRC to `prepare`: 99 instead of 5. `seal` must then compute the CRCs
             // again.
-            Box::new(|batch| batch.prepare(99)),
+            Box::new(|batch| batch.prepare(99, None)),
         ] {
             let (block, after) = merged(prepare);
             assert!(block.bytes() == plain.bytes() && after == end, "the frame differs");
         }
         let mut split = batch(&[(1, 3000), (2, 3000), (3, 3000)]);
-        split.prepare(5);
+        split.prepare(5, None);
         let front = split.split_front(2 * BLOCK_LEN).expect("two records fit");
         assert_eq!(unseal(front).len(), 2);
+    }
+
+    #[test]
+    fn a_frame_that_no_reader_would_expand_stays_plain() {
+        let before = Position { sequence: 1, offset: 4096, chain: 5, zxid: Zxid::ZERO };
+        for (len, kind) in [(PLAIN_LEN_MAX, KIND_COMPRESSED), (PLAIN_LEN_MAX + 1, KIND_RECORDS)] {
+            let (block, _) =
+                batch(&[(1, len - RECORD_HEADER_LEN)]).seal(7, before, false, Some(&mut Packer::default()));
+            let segment = [&[0; BLOCK_LEN], block.bytes()].concat();
+            let FrameCheck::Good(frame) = check_frame(&segment, BLOCK_LEN, 7, before) else { panic!("it is valid") };
+            assert_eq!((frame.header.kind, frame.records_len()), (kind, len));
+        }
     }
 
     #[test]

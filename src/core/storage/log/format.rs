@@ -24,6 +24,9 @@
 //! The frame header holds up to [`TABLE_INLINE_MAX`] CRCs. A larger frame stores them in a table after the records, and
 //! its header holds the CRC of that table.
 //!
+//! In place of its records, a *compressed* frame has one [stream](crate::storage::compression) with them. The CRCs of the
+//! sectors cover the stored bytes, so a torn write is recognized before anything is expanded. Version 1 has no such frames.
+//!
 //! Segment header (block 0; the rest of the block is zero):
 //!
 //! ```text
@@ -37,7 +40,8 @@
 //!     40    8  zxid of its first record
 //!     48    8  zxid of the last record before it
 //!     56    8  sequence of the segment before it (0: none)
-//!     64    8  offset at which the log ended in that segment
+//!     64    4  blocks that compression has saved in that segment (0 in version 1)
+//!     68    4  offset at which the log ended in that segment
 //!     72    4  chained CRC of the last record before this segment
 //!     76    4  CRC32 of bytes 0..76
 //! ```
@@ -52,7 +56,7 @@
 //!     16    8  sequence of the segment
 //!     24    4  number of the frame's first block in the segment
 //!     28    4  blocks in the frame
-//!     32    4  bytes of records
+//!     32    4  bytes of records, or of their stream
 //!     36    4  records
 //!     40    4  chained CRC of the record before this frame
 //!     44    4  chained CRC of the last record in this frame
@@ -60,7 +64,7 @@
 //!     56    8  zxid of the first record
 //!     64    8  zxid of the last record
 //!     72    4  flags: 1 = acknowledged without a sync (forceSync=no)
-//!     76    4  kind: 1 = records, 2 = base
+//!     76    4  kind: 1 = records, 2 = base, 3 = compressed records
 //!     80  432  CRC32 of each other sector, in order; or the CRC32 of the table alone
 //! ```
 //!
@@ -100,7 +104,7 @@ pub const SECTOR_LEN: usize = 512;
 const SEGMENT_MAGIC: &[u8; 8] = b"zoosegmt";
 const FRAME_MAGIC: &[u8; 4] = b"zfrm";
 /// The version written into segment headers.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
 /// The problem of an intact file that a later release has written.
 pub(in crate::storage) const UNSUPPORTED_VERSION: &str = "unsupported format version";
 
@@ -110,6 +114,11 @@ pub(in crate::storage) fn is_later(block: &[u8; BLOCK_LEN]) -> bool {
     block.starts_with(SEGMENT_MAGIC)
         && get_u32(block, VERSION) > FORMAT_VERSION
         && get_u32(block, CRC) == crc32fast::hash(&block[..CRC])
+}
+
+/// Whether this valid segment header is that of an earlier version.
+pub(super) fn is_earlier(block: &[u8]) -> bool {
+    get_u32(block, segment_field::VERSION) < FORMAT_VERSION
 }
 
 /// Field offsets in a segment header.
@@ -132,10 +141,12 @@ pub mod segment_field {
     pub const ZXID_BEFORE: usize = ZXID_FIRST + 8;
     /// Sequence number of the previous segment.
     pub const PREVIOUS_SEQUENCE: usize = ZXID_BEFORE + 8;
+    /// The blocks that compression has saved in the previous segment.
+    pub const PREVIOUS_SAVING: usize = PREVIOUS_SEQUENCE + 8;
     /// Offset at which the log ends in the previous segment.
-    pub const PREVIOUS_END: usize = PREVIOUS_SEQUENCE + 8;
+    pub const PREVIOUS_END: usize = PREVIOUS_SAVING + 4;
     /// CRC of the last record before this segment.
-    pub const CHAIN_BEFORE: usize = PREVIOUS_END + 8;
+    pub const CHAIN_BEFORE: usize = PREVIOUS_END + 4;
     /// CRC of all preceding header bytes.
     pub const CRC: usize = CHAIN_BEFORE + 4;
     /// Total length of the header.
@@ -156,10 +167,10 @@ pub mod frame_field {
     pub const BLOCK: usize = SEQUENCE + 8;
     /// The number of blocks in the frame.
     pub const BLOCKS: usize = BLOCK + 4;
-    /// The total length of the frame's records, in bytes.
-    pub const RECORDS_LEN: usize = BLOCKS + 4;
+    /// The length of the frame's records as they are stored, in bytes.
+    pub const STORED_LEN: usize = BLOCKS + 4;
     /// Number of records.
-    pub const RECORDS: usize = RECORDS_LEN + 4;
+    pub const RECORDS: usize = STORED_LEN + 4;
     /// The chained CRC of the last record before this frame.
     pub const CHAIN_BEFORE: usize = RECORDS + 4;
     /// The chained CRC of the last record in this frame.
@@ -207,9 +218,10 @@ pub const SEGMENT_LEN_MAX: u64 = 1 << 30;
 pub const FLAG_UNSYNCED: u32 = 1;
 /// The kind of a frame that holds records.
 pub const KIND_RECORDS: u32 = 1;
-/// Identifies a frame without records, which only marks where the log continues. All values of `kind` other than this
-/// one and `KIND_RECORDS` are reserved for future formats.
+/// Identifies a frame without records, which only marks where the log continues.
 pub const KIND_BASE: u32 = 2;
+/// The kind of a frame that holds compressed records. Higher values are reserved for future formats.
+pub const KIND_COMPRESSED: u32 = 3;
 
 /// A truncation or a snapshot installation starts a new segment. That segment is written under this temporary file name
 /// and then renamed.
@@ -284,6 +296,8 @@ pub struct SegmentHeader {
     pub zxid_first: Zxid,
     /// The position at which the log ends in the previous segment. This field links the two segments.
     pub previous: Position,
+    /// The bytes that compression has saved in the previous segment, or 0 if that is unknown.
+    pub previous_saving: u64,
 }
 
 impl SegmentHeader {
@@ -299,7 +313,8 @@ impl SegmentHeader {
         put_u64(block, ZXID_FIRST, self.zxid_first.0 as u64);
         put_u64(block, ZXID_BEFORE, self.previous.zxid.0 as u64);
         put_u64(block, PREVIOUS_SEQUENCE, self.previous.sequence);
-        put_u64(block, PREVIOUS_END, self.previous.offset);
+        put_u32(block, PREVIOUS_SAVING, (self.previous_saving / BLOCK_LEN as u64) as u32);
+        put_u32(block, PREVIOUS_END, u32::try_from(self.previous.offset).expect("an offset within a segment"));
         put_u32(block, CHAIN_BEFORE, self.previous.chain);
         let crc = crc32fast::hash(&block[..CRC]);
         put_u32(block, CRC, crc);
@@ -317,7 +332,7 @@ impl SegmentHeader {
         if get_u32(block, CRC) != crc32fast::hash(&block[..CRC]) {
             return Err((CRC as u64, "the segment header does not match its CRC"));
         }
-        if get_u32(block, VERSION) != FORMAT_VERSION || get_u32(block, BLOCK) as usize != BLOCK_LEN {
+        if !(1..=FORMAT_VERSION).contains(&get_u32(block, VERSION)) || get_u32(block, BLOCK) as usize != BLOCK_LEN {
             return Err((VERSION as u64, UNSUPPORTED_VERSION));
         }
         if let Some(stray) = block[LEN..BLOCK_LEN].iter().position(|&byte| byte != 0) {
@@ -330,10 +345,11 @@ impl SegmentHeader {
             zxid_first: Zxid(get_u64(block, ZXID_FIRST) as i64),
             previous: Position {
                 sequence: get_u64(block, PREVIOUS_SEQUENCE),
-                offset: get_u64(block, PREVIOUS_END),
+                offset: get_u32(block, PREVIOUS_END).into(),
                 chain: get_u32(block, CHAIN_BEFORE),
                 zxid: Zxid(get_u64(block, ZXID_BEFORE) as i64),
             },
+            previous_saving: u64::from(get_u32(block, PREVIOUS_SAVING)) * BLOCK_LEN as u64,
         })
     }
 }
@@ -349,8 +365,8 @@ pub struct FrameHeader {
     pub block: u32,
     /// The frame's length in blocks.
     pub blocks: u32,
-    /// The total length of the frame's records, in bytes.
-    pub records_len: u32,
+    /// The length of the frame's records as they are stored, in bytes.
+    pub stored_len: u32,
     /// Number of records.
     pub records: u32,
     /// The chained CRC of the record that precedes this frame.
@@ -365,7 +381,7 @@ pub struct FrameHeader {
     pub zxid_last: Zxid,
     /// The frame's flag bits, such as [`FLAG_UNSYNCED`].
     pub flags: u32,
-    /// The type of the frame: [`KIND_RECORDS`] or `KIND_BASE`.
+    /// The type of the frame: [`KIND_RECORDS`], [`KIND_BASE`] or [`KIND_COMPRESSED`].
     pub kind: u32,
 }
 
@@ -379,7 +395,7 @@ impl FrameHeader {
         put_u64(frame, SEQUENCE, self.sequence);
         put_u32(frame, BLOCK, self.block);
         put_u32(frame, BLOCKS, self.blocks);
-        put_u32(frame, RECORDS_LEN, self.records_len);
+        put_u32(frame, STORED_LEN, self.stored_len);
         put_u32(frame, RECORDS, self.records);
         put_u32(frame, CHAIN_BEFORE, self.chain_before);
         put_u32(frame, CHAIN_AFTER, self.chain_after);
@@ -402,7 +418,7 @@ impl FrameHeader {
             sequence: get_u64(sector, SEQUENCE),
             block: get_u32(sector, BLOCK),
             blocks: get_u32(sector, BLOCKS),
-            records_len: get_u32(sector, RECORDS_LEN),
+            stored_len: get_u32(sector, STORED_LEN),
             records: get_u32(sector, RECORDS),
             chain_before: get_u32(sector, CHAIN_BEFORE),
             chain_after: get_u32(sector, CHAIN_AFTER),
@@ -425,7 +441,7 @@ impl FrameHeader {
     }
 }
 
-/// The layout of a frame, determined by the length of its records.
+/// The layout of a frame, determined by the length of its records as they are stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FrameLayout {
     /// The length of the frame in bytes. It is a multiple of the block size.
@@ -598,6 +614,7 @@ mod tests {
             segment_len: 1 << 26,
             zxid_first: Zxid(0x3_0000_0001),
             previous: Position { sequence: 8, offset: 8192, chain: 77, zxid: Zxid(0x2_0000_0005) },
+            previous_saving: 3 << 12,
         };
         let mut block = vec![0; BLOCK_LEN];
         header.encode(&mut block);

@@ -7,7 +7,7 @@
 //! Segments made obsolete by a truncation or an installed snapshot (see [`super::format`]) are skipped. They are listed
 //! in [`LogIndex::obsolete`] for removal.
 
-use super::format::{SECTOR_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_zero, segment_name, segment_sequence};
+use super::format::{SECTOR_LEN, SEGMENT_LEN_MAX, SegmentHeader, is_earlier, is_zero, segment_name, segment_sequence};
 use super::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_range;
@@ -21,6 +21,8 @@ pub struct SegmentInfo {
     pub header: SegmentHeader,
     /// Actual length of the file.
     pub len: u64,
+    /// Whether it has an earlier format version.
+    pub is_earlier: bool,
 }
 
 impl SegmentInfo {
@@ -30,7 +32,7 @@ impl SegmentInfo {
     }
 
     pub(super) fn wrong_length(&self) -> StorageError {
-        let Self { header, len } = self;
+        let Self { header, len, .. } = self;
         let what = format!("the file has {len} bytes, its header says {}", header.segment_len);
         StorageError::damaged(segment_name(header.sequence), *len.min(&header.segment_len), what)
     }
@@ -109,11 +111,15 @@ impl LogIndex {
                 unopened.push((sequence, len));
                 continue;
             }
-            let problem = match SegmentHeader::decode(&block) {
+            let problem = match SegmentHeader::decode(&block).map(|header| SegmentInfo {
+                header,
+                len,
+                is_earlier: is_earlier(&block),
+            }) {
                 Err((offset, what)) => StorageError::damaged(&name, offset, what),
-                Ok(header) => match header_belongs(&name, sequence, len, &header, segments.last()) {
+                Ok(info) => match header_belongs(&name, sequence, &info, segments.last()) {
                     Ok(()) => {
-                        segments.push(SegmentInfo { header, len });
+                        segments.push(info);
                         continue;
                     }
                     Err(problem) => problem,
@@ -165,11 +171,11 @@ impl LogIndex {
 fn header_belongs(
     name: &str,
     sequence: u64,
-    len: u64,
-    header: &SegmentHeader,
+    info: &SegmentInfo,
     above: Option<&SegmentInfo>,
 ) -> Result<(), StorageError> {
     use super::format::segment_field as field;
+    let SegmentInfo { ref header, len, .. } = *info;
     let foreign =
         |offset: usize, what: String| Err(StorageError::Foreign { file: name.to_owned(), offset: offset as u64, what });
     if header.sequence != sequence {
@@ -188,7 +194,6 @@ fn header_belongs(
     if !lengths_fit {
         return foreign(field::SEGMENT_LEN, "its header has an invalid length or back link".to_owned());
     }
-    let info = SegmentInfo { header: *header, len };
     // A segment must have the length that its header states. As an exception, this check lets the newest segment be
     // shorter. `Replay::finish` rejects such a short segment later, unless a snapshot covers the missing records.
     if len != header.segment_len && !(above.is_none() && info.is_short()) {
@@ -222,9 +227,18 @@ mod tests {
 
     #[test]
     fn a_link_offset_beyond_the_maximum_segment_length_is_rejected() {
-        for (offset, is_good) in [(0, true), (SEGMENT_LEN_MAX, true), (SEGMENT_LEN_MAX + 1, false), (u64::MAX, false)] {
+        for (offset, is_good) in
+            [(0, true), (SEGMENT_LEN_MAX, true), (SEGMENT_LEN_MAX + 1, false), (u32::MAX.into(), false)]
+        {
             let previous = Position { offset, ..Position::start(7, Zxid::ZERO) };
-            let header = SegmentHeader { log_id: 7, sequence: 1, segment_len: 16 << 10, zxid_first: Zxid(1), previous };
+            let header = SegmentHeader {
+                log_id: 7,
+                sequence: 1,
+                segment_len: 16 << 10,
+                zxid_first: Zxid(1),
+                previous,
+                previous_saving: 0,
+            };
             let mut bytes = vec![0; 16 << 10];
             header.encode(&mut bytes[..BLOCK_LEN]);
             let mut disk = SimDisk::with_files([(segment_name(1), bytes)]);

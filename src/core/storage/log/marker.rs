@@ -30,7 +30,7 @@
 //!     80    4  CRC32 of bytes 64..80
 //! ```
 
-use super::format::{FORMAT_VERSION, Position, SEQUENCE_MAX, get_u32, get_u64, is_zero, put_u32, put_u64};
+use super::format::{Position, SEQUENCE_MAX, get_u32, get_u64, is_zero, put_u32, put_u64};
 use crate::ids::Zxid;
 use crate::storage::disk::{BLOCK_LEN, Birth, BlockBuf};
 use crate::storage::error::StorageError;
@@ -40,6 +40,7 @@ pub const MARKER_NAME: &str = "log.marker";
 /// Length of the marker file in bytes. It has two slots, each one block long.
 pub const MARKER_LEN: usize = 2 * BLOCK_LEN;
 
+const FORMAT_VERSION: u32 = 1;
 const MAGIC_WORD: &[u8; 8] = b"zoomarkr";
 const MAGIC: usize = 0;
 const VERSION: usize = MAGIC + 8;

@@ -1,5 +1,7 @@
 //! Reads and validates the records after a zxid, in the order of the log.
 
+use std::borrow::Cow;
+
 use super::format::{
     FRAME_HEADER_LEN, FrameHeader, FrameLayout, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SegmentHeader, segment_field,
     segment_name,
@@ -13,7 +15,7 @@ use crate::storage::blocking::read_full;
 use crate::storage::disk::Disk;
 use crate::storage::error::StorageError;
 
-/// How much of a segment is read at a time.
+/// How much of a segment is read at a time. A piece also ends when it has twice as many bytes of records.
 const PIECE_LEN: usize = 1 << 20;
 /// Maximum number of read buffers kept for reuse. Buffers longer than twice [`PIECE_LEN`] are not kept.
 const SPARE_PIECES_MAX: usize = 8;
@@ -42,6 +44,7 @@ impl LogIndex {
             open: None,
             from,
             through: None,
+            saving: 0,
             last: LastSegment::Unread,
             spare: Vec::new(),
         })
@@ -110,11 +113,10 @@ fn missing_before(first: &SegmentHeader, from: Zxid) -> StorageError {
     }
 }
 
-/// Reads the log segment by segment, or in smaller pieces.
+/// Reads the log in pieces.
 ///
-/// Each call to [`Self::next_segment`] or [`Self::next_piece`] reads and validates one segment or piece. The result
-/// owns its bytes, so another thread can decode it. After the last segment or piece, [`Self::finish`] returns the end
-/// of the log.
+/// Each call to [`Self::next_piece`] reads and validates one piece. The result owns its bytes, so another thread can
+/// decode it. After the last piece, [`Self::finish`] returns the end of the log.
 #[derive(Debug)]
 pub struct Replay<'a> {
     index: &'a LogIndex,
@@ -125,6 +127,8 @@ pub struct Replay<'a> {
     from: Zxid,
     /// If set, the replay stops at this record, and [`Self::finish`] must not be used.
     through: Option<Zxid>,
+    /// The bytes that compression has saved in the segment of the last valid frame, up to that frame.
+    saving: u64,
     last: LastSegment,
     /// Buffers that the caller has returned with `recycle`. Later reads reuse them.
     spare: Vec<Vec<u8>>,
@@ -157,31 +161,54 @@ enum Stop {
     Ended,
 }
 
-/// The valid records of one segment, or of a piece of it.
+/// The valid records of a piece of a segment.
 #[derive(Debug)]
 pub struct ReplaySegment {
     /// File name.
     pub name: String,
-    /// For each frame, the offset of its records in the segment, and their total length in bytes.
-    frames: Vec<(usize, usize)>,
+    frames: Vec<ValidFrame>,
+    records_len: usize,
     bytes: Vec<u8>,
     /// The offset in the segment at which `bytes` begins.
     base: usize,
     from: Zxid,
 }
 
+/// Where the records of a frame are.
+#[derive(Debug)]
+enum ValidFrame {
+    /// `len` bytes in the piece, after the header at this offset in the segment.
+    Plain {
+        offset: u64,
+        len: usize,
+    },
+    Expanded {
+        offset: u64,
+        records: Vec<u8>,
+    },
+}
+
 impl ReplaySegment {
+    const fn unchecked(name: String, bytes: Vec<u8>, base: usize, from: Zxid) -> Self {
+        Self { name, frames: Vec::new(), records_len: 0, bytes, base, from }
+    }
+
     /// The records after the replay's starting zxid, in order.
     pub fn records(&self) -> impl Iterator<Item = Record<'_>> {
         self.frames
             .iter()
-            .flat_map(|&(at, len)| Records::new(&self.bytes[at - self.base..at - self.base + len], at))
+            .flat_map(|frame| match *frame {
+                ValidFrame::Plain { offset, len } => {
+                    Records::new(&self.bytes[offset as usize - self.base + FRAME_HEADER_LEN..][..len], offset, false)
+                }
+                ValidFrame::Expanded { offset, ref records } => Records::new(records, offset, true),
+            })
             .filter(|record| record.zxid > self.from)
     }
 
     /// The total size in bytes of the records in these frames.
     pub fn records_len(&self) -> usize {
-        self.frames.iter().map(|&(_, len)| len).sum()
+        self.records_len
     }
 
     /// Reads more of the file until `self.bytes` holds `len` bytes, but never reads past the file offset `end`.
@@ -203,13 +230,6 @@ impl ReplaySegment {
         }
         Ok(())
     }
-
-    /// Appends `other`, which must be the next piece of the same segment.
-    fn append(&mut self, other: Self) {
-        self.bytes.truncate(other.base - self.base);
-        self.bytes.extend_from_slice(&other.bytes);
-        self.frames.extend(other.frames);
-    }
 }
 
 impl Replay<'_> {
@@ -220,20 +240,6 @@ impl Replay<'_> {
     /// How many segments are still to be read.
     pub fn remaining(&self) -> usize {
         self.index.segments.len() - self.next
-    }
-
-    /// Reads the next segment, or the rest of a partly read one. Returns `None` after the last.
-    ///
-    /// # Errors
-    /// [`StorageError::Damaged`] if a frame is invalid although the log is known to continue after it.
-    pub fn next_segment(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
-        let Some(mut segment) = self.next_piece(disk)? else { return Ok(None) };
-        while self.open.is_some()
-            && let Some(piece) = self.next_piece(disk)?
-        {
-            segment.append(piece);
-        }
-        Ok(Some(segment))
     }
 
     /// Takes back a piece so that its buffer can be reused.
@@ -247,7 +253,7 @@ impl Replay<'_> {
     /// least one frame, except that the last piece of a segment may have none. Returns `None` at the end of the log.
     ///
     /// # Errors
-    /// The same errors as [`Self::next_segment`].
+    /// [`StorageError::Damaged`] if a frame is invalid although the log is known to continue after it.
     pub fn next_piece(&mut self, disk: &mut dyn Disk) -> Result<Option<ReplaySegment>, StorageError> {
         let Some(info) = self.index.segments.get(self.next) else { return Ok(None) };
         let header = &info.header;
@@ -269,7 +275,7 @@ impl Replay<'_> {
         let mut bytes = self.spare.pop().unwrap_or_default();
         bytes.clear();
         bytes.extend_from_slice(&ahead);
-        let mut piece = ReplaySegment { name, frames: Vec::new(), bytes, base: at.offset as usize, from: self.from };
+        let mut piece = ReplaySegment::unchecked(name, bytes, at.offset as usize, self.from);
         piece.read_on(disk, PIECE_LEN, read_len)?;
         let Checked { at, stop } = self.check_frames(disk, &mut piece, at, read_len)?;
         if is_first
@@ -349,7 +355,7 @@ impl Replay<'_> {
     /// `piece` may end in the middle of a frame. The function then normally stops before that frame. But if `piece` has
     /// no whole frame yet, the function reads the rest of the frame from the disk.
     fn check_frames(
-        &self,
+        &mut self,
         disk: &mut dyn Disk,
         piece: &mut ReplaySegment,
         mut at: Position,
@@ -357,10 +363,10 @@ impl Replay<'_> {
     ) -> Result<Checked, StorageError> {
         let log_id = self.index.segments[self.next].header.log_id;
         let is_newest = self.remaining() == 1;
-        while at.offset < read_len && !self.is_through(at) {
+        while at.offset < read_len && !self.is_through(at) && piece.records_len < 2 * PIECE_LEN {
             let start = at.offset as usize - piece.base;
             let wanted = FrameHeader::decode(&piece.bytes[start.min(piece.bytes.len())..])
-                .map_or(SECTOR_LEN, |header| FrameLayout::of(header.records_len as usize).len);
+                .map_or(SECTOR_LEN, |header| FrameLayout::of(header.stored_len as usize).len);
             if start + wanted > piece.bytes.len() && ((piece.base + piece.bytes.len()) as u64) < read_len {
                 if !piece.frames.is_empty() {
                     break;
@@ -368,9 +374,15 @@ impl Replay<'_> {
                 piece.read_on(disk, start + wanted, read_len)?;
                 continue;
             }
-            match check_frame_within(&piece.bytes, piece.base, at.offset as usize, log_id, at) {
+            match check_frame_within(&piece.bytes, piece.base, at.offset as usize, log_id, at, self.from) {
                 FrameCheck::Good(frame) => {
-                    piece.frames.push((at.offset as usize + FRAME_HEADER_LEN, frame.header.records_len as usize));
+                    let saved = FrameLayout::of(frame.records_len()).len.saturating_sub(frame.header.len()) as u64;
+                    self.saving = saved + if at.offset == SEGMENT_HEADER_LEN as u64 { 0 } else { self.saving };
+                    piece.records_len += frame.records.len();
+                    piece.frames.push(match frame.records {
+                        Cow::Borrowed(records) => ValidFrame::Plain { offset: at.offset, len: records.len() },
+                        Cow::Owned(records) => ValidFrame::Expanded { offset: at.offset, records },
+                    });
                     at = frame.after;
                 }
                 FrameCheck::Blank | FrameCheck::Torn { .. } => return Ok(Checked { at, stop: Stop::Unwritten }),
@@ -396,7 +408,7 @@ impl Replay<'_> {
     /// If there are segments that were not read.
     pub fn finish(self, disk: &mut dyn Disk) -> Result<(LogTail, LogRepairs), StorageError> {
         assert!(self.remaining() == 0, "replay finished before the last segment was read");
-        ReplayEnd { index: self.index, from: self.from, at: self.at, last: self.last }.check(disk)
+        ReplayEnd { index: self.index, from: self.from, at: self.at, saving: self.saving, last: self.last }.check(disk)
     }
 
     /// Validates the remaining segments without returning their records, then does the same as [`Self::finish`].
@@ -405,7 +417,7 @@ impl Replay<'_> {
         disk: &mut dyn Disk,
     ) -> Result<(LogTail, LogRepairs), StorageError> {
         while self.remaining() > 0 {
-            self.next_segment(disk)?;
+            self.next_piece(disk)?.into_iter().for_each(|piece| self.recycle(piece));
         }
         self.finish(disk)
     }

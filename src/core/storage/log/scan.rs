@@ -14,17 +14,21 @@
 //! sector counts as a torn tail even if more unsynced frames follow it. The number of lost bytes is reported.
 //! `unsynced.rs` extends that rule to the last two segments.
 
+use std::borrow::Cow;
+
 use super::format::{
-    FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_RECORDS, Position, RECORD_HEADER_LEN,
-    SECTOR_LEN, SEGMENT_HEADER_LEN, frame_field, get_u32, get_u64, is_zero, record_crc, record_field,
+    FLAG_UNSYNCED, FRAME_HEADER_LEN, FrameHeader, FrameLayout, KIND_BASE, KIND_COMPRESSED, KIND_RECORDS, Position,
+    RECORD_HEADER_LEN, SECTOR_LEN, SEGMENT_HEADER_LEN, frame_field, get_u32, get_u64, is_zero, record_crc,
+    record_field,
 };
 use crate::ids::Zxid;
+use crate::storage::compression::{BadStream, PLAIN_LEN_MAX, expand, stated_len};
 use crate::storage::disk::BLOCK_LEN;
 
 /// A record of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// Byte offset in the segment.
+    /// Byte offset in the segment. A compressed record has the offset of its frame.
     pub offset: u64,
     /// The transaction's zxid.
     pub zxid: Zxid,
@@ -33,7 +37,7 @@ pub struct Record<'a> {
 }
 
 /// A fully validated frame.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Frame<'a> {
     /// The frame's header.
     pub header: FrameHeader,
@@ -41,13 +45,20 @@ pub struct Frame<'a> {
     pub offset: u64,
     /// The position after the frame.
     pub after: Position,
-    records: &'a [u8],
+    records_len: usize,
+    /// Owned if the frame is compressed, and empty if it was not expanded.
+    pub(super) records: Cow<'a, [u8]>,
 }
 
-impl<'a> Frame<'a> {
+impl Frame<'_> {
     /// The frame's records, in order.
-    pub fn records(&self) -> Records<'a> {
-        Records::new(self.records, self.offset as usize + FRAME_HEADER_LEN)
+    pub fn records(&self) -> Records<'_> {
+        Records::new(&self.records, self.offset, self.header.kind == KIND_COMPRESSED)
+    }
+
+    /// The length of the records, after decompression.
+    pub fn records_len(&self) -> usize {
+        self.records_len
     }
 }
 
@@ -56,12 +67,13 @@ impl<'a> Frame<'a> {
 pub struct Records<'a> {
     bytes: &'a [u8],
     offset: u64,
+    is_compressed: bool,
 }
 
 impl<'a> Records<'a> {
-    /// Iterates over the records in `bytes`, which start at `offset` in their segment.
-    pub(crate) fn new(bytes: &'a [u8], offset: usize) -> Self {
-        Self { bytes, offset: offset as u64 }
+    /// Iterates over `bytes`, the plain records of the frame at `offset` in its segment.
+    pub(in crate::storage) const fn new(bytes: &'a [u8], offset: u64, is_compressed: bool) -> Self {
+        Self { bytes, offset: if is_compressed { offset } else { offset + FRAME_HEADER_LEN as u64 }, is_compressed }
     }
 }
 
@@ -74,7 +86,7 @@ impl<'a> Iterator for Records<'a> {
         let payload = self.bytes.get(RECORD_HEADER_LEN..len)?;
         let record = Record { offset: self.offset, zxid: Zxid(get_u64(header, record_field::ZXID) as i64), payload };
         self.bytes = &self.bytes[len..];
-        self.offset += len as u64;
+        self.offset += if self.is_compressed { 0 } else { len as u64 };
         Some(record)
     }
 }
@@ -107,17 +119,20 @@ pub enum FrameCheck<'a> {
 /// Checks that the frame at offset `at` is valid, belongs to the log `log_id`, and directly follows the position
 /// `before`.
 pub fn check_frame(segment: &[u8], at: usize, log_id: u64, before: Position) -> FrameCheck<'_> {
-    check_frame_within(segment, 0, at, log_id, before)
+    check_frame_within(segment, 0, at, log_id, before, Zxid::ZERO)
 }
 
 /// Like [`check_frame`], but takes only a piece of the segment. `base` is the offset of `piece` in the segment. The
 /// piece must contain the whole frame or reach the end of the segment.
-pub(super) fn check_frame_within(
+///
+/// A compressed frame without a record after `wanted_after` is not expanded. Only its stored bytes are checked.
+pub(in crate::storage) fn check_frame_within(
     piece: &[u8],
     base: usize,
     at: usize,
     log_id: u64,
     before: Position,
+    wanted_after: Zxid,
 ) -> FrameCheck<'_> {
     let bad = |offset: usize, what: String| FrameCheck::Bad { offset: offset as u64, what };
     let rest = at.checked_sub(base).and_then(|start| piece.get(start..)).unwrap_or_default();
@@ -133,7 +148,7 @@ pub(super) fn check_frame_within(
     if let Err((field, what)) = header_fits(&header, at, log_id, before) {
         return bad(at + field, what);
     }
-    let layout = FrameLayout::of(header.records_len as usize);
+    let layout = FrameLayout::of(header.stored_len as usize);
     let Some(frame) = rest.get(..layout.len) else {
         return bad(at, format!("frame of {} bytes extends past the end of the file", layout.len));
     };
@@ -148,17 +163,18 @@ pub(super) fn check_frame_within(
         }
         Err(offset) => return bad(at + offset, "sector does not match its CRC".to_owned()),
     }
-    let records = &frame[FRAME_HEADER_LEN..FRAME_HEADER_LEN + header.records_len as usize];
-    if let Err((offset, what)) = check_records(&header, records) {
-        return bad(at + FRAME_HEADER_LEN + offset, what);
-    }
+    let stored = &frame[FRAME_HEADER_LEN..][..header.stored_len as usize];
+    let (records, records_len) = match plain_records(&header, stored, wanted_after) {
+        Ok(found) => found,
+        Err((offset, what)) => return bad(at + FRAME_HEADER_LEN + offset, what),
+    };
     let after = Position {
         sequence: before.sequence,
         offset: (at + layout.len) as u64,
         chain: header.chain_after,
         zxid: header.zxid_last,
     };
-    FrameCheck::Good(Frame { header, offset: at as u64, after, records })
+    FrameCheck::Good(Frame { header, offset: at as u64, after, records_len, records })
 }
 
 /// Checks that a frame header belongs at this position in this log. The header's CRC is already known to be valid. The
@@ -179,10 +195,10 @@ fn header_fits(header: &FrameHeader, at: usize, log_id: u64, before: Position) -
         let (found, expected) = (header.zxid_before, before.zxid);
         return Err((CHAIN_BEFORE, format!("broken chain: frame follows {found}, the previous record is {expected}")));
     }
-    if !matches!(header.kind, KIND_RECORDS | KIND_BASE) {
+    if !matches!(header.kind, KIND_RECORDS | KIND_BASE | KIND_COMPRESSED) {
         return Err((KIND, format!("unsupported frame kind {}", header.kind)));
     }
-    if header.len() != FrameLayout::of(header.records_len as usize).len {
+    if header.len() != FrameLayout::of(header.stored_len as usize).len {
         return Err((BLOCKS, "frame header has inconsistent lengths".to_owned()));
     }
     Ok(())
@@ -217,9 +233,31 @@ fn check_sectors(frame: &[u8], layout: FrameLayout) -> Result<Option<usize>, usi
     Ok(hole)
 }
 
-/// Checks the records' CRC chain and zxids against the frame header. An error contains the offset of the problem within
-/// `bytes`.
-fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), (usize, String)> {
+/// An offset in the stored records of a frame, and what is wrong there.
+type Problem = (usize, String);
+
+/// Returns the checked records of a frame, and their length.
+fn plain_records<'a>(
+    header: &FrameHeader,
+    stored: &'a [u8],
+    wanted_after: Zxid,
+) -> Result<(Cow<'a, [u8]>, usize), Problem> {
+    if header.kind != KIND_COMPRESSED {
+        return check_records(header, stored).map(|()| (Cow::Borrowed(stored), stored.len()));
+    }
+    let bad_stream = |_| (0, BadStream::IN_FRAME.to_owned());
+    let len = stated_len(stored, PLAIN_LEN_MAX).map_err(bad_stream)?;
+    let mut plain = Vec::new();
+    // The zxids of a forged header may run backwards. The check of its records finds that.
+    if header.zxid_last > wanted_after || header.zxid_last <= header.zxid_before {
+        expand(stored, len, &mut plain).map_err(bad_stream)?;
+        check_records(header, &plain).map_err(|(_, what)| (0, what))?;
+    }
+    Ok((Cow::Owned(plain), len))
+}
+
+/// Checks the records' CRC chain and zxids against the frame header.
+fn check_records(header: &FrameHeader, bytes: &[u8]) -> Result<(), Problem> {
     let (mut chain, mut zxid, mut records, mut at) = (header.chain_before, header.zxid_before, 0u32, 0usize);
     while at < bytes.len() {
         let Some(record) = bytes.get(at..).and_then(|rest| {
@@ -376,7 +414,10 @@ pub(super) fn frame_headers(
 #[cfg(test)]
 mod tests {
     use super::super::batch::BatchBuilder;
+    use super::super::format::seal_sectors;
     use super::*;
+    use crate::random::Random;
+    use crate::storage::compression::Packer;
 
     const LOG: u64 = 0x1234;
 
@@ -389,7 +430,7 @@ mod tests {
         for (index, &len) in record_lens.iter().enumerate() {
             let mut builder = BatchBuilder::new();
             builder.push(Zxid(index as i64 + 1), &vec![0x5a; len]);
-            let (block, after) = builder.finish().expect("one record").seal(LOG, at, unsynced);
+            let (block, after) = builder.finish().expect("one record").seal(LOG, at, unsynced, None);
             bytes.extend_from_slice(block.bytes());
             at = after;
             places.push(at);
@@ -435,6 +476,47 @@ mod tests {
                 assert!(!matches!(check, FrameCheck::Good(_)), "byte {offset} of {len}");
                 assert!(tail(&rotten, places[1]).is_err(), "byte {offset} of {len}");
             }
+        }
+    }
+
+    /// A segment with one compressed frame of several blocks, and the position before it.
+    fn compressed_segment() -> (Vec<u8>, Position) {
+        let (_, places) = segment(&[], false);
+        let mut builder = BatchBuilder::new();
+        builder.push(Zxid(1), &Random::new(1).bytes(6000).repeat(5));
+        let (block, _) =
+            builder.finish().expect("one record").seal(LOG, places[0], false, Some(&mut Packer::default()));
+        assert_eq!(block.len(), 2 * BLOCK_LEN);
+        ([&[0; SEGMENT_HEADER_LEN], block.bytes(), &[0; BLOCK_LEN]].concat(), places[0])
+    }
+
+    #[test]
+    fn a_compressed_frame_with_a_hole_is_torn_and_with_a_flipped_bit_corrupted() {
+        let (bytes, before) = compressed_segment();
+        for at in (BLOCK_LEN..BLOCK_LEN + 6500).step_by(SECTOR_LEN) {
+            let mut changed = bytes.clone();
+            changed[at + 9] ^= 1;
+            assert!(tail(&changed, before).is_err_and(|(offset, _)| offset == at as u64), "sector at {at}");
+            changed[at..at + SECTOR_LEN].fill(0);
+            assert!(matches!(tail(&changed, before), Ok(Tail::Torn { .. })), "sector at {at}");
+        }
+    }
+
+    #[test]
+    fn a_forged_stream_with_valid_sectors_is_corruption() {
+        let (bytes, before) = compressed_segment();
+        // The first three bytes state the length. The last case changes only a byte of the record.
+        for (at, forged, expected) in [
+            (0, &[0xff, 0xff, 0xff, 0xff, 0x0f][..], BadStream::IN_FRAME),
+            (0, &[0x80, 0x80, 0x01], BadStream::IN_FRAME),
+            (0, &[0x80, 0x80, 0x02], BadStream::IN_FRAME),
+            (100, b"forged", "record does not continue the CRC chain"),
+        ] {
+            let mut bytes = bytes.clone();
+            let frame = &mut bytes[BLOCK_LEN..3 * BLOCK_LEN];
+            frame[FRAME_HEADER_LEN + at..][..forged.len()].copy_from_slice(forged);
+            seal_sectors(frame, FrameLayout::of(6000), &[]);
+            assert_eq!(tail(&bytes, before), Err(((BLOCK_LEN + FRAME_HEADER_LEN) as u64, expected.to_owned())));
         }
     }
 

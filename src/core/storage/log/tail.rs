@@ -3,6 +3,8 @@
 //! The result has two parts. [`LogTail`] describes the valid log, and [`LogRepairs`] lists the changes that the files
 //! need before the next append.
 
+use std::collections::BTreeMap;
+
 use super::format::{FrameHeader, Position, SECTOR_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, is_zero, segment_name};
 use super::index::{LogIndex, SegmentInfo};
 use super::marker::MARKER_NAME;
@@ -28,6 +30,8 @@ pub struct LogTail {
     /// The consecutive segments in use, oldest first. Each entry holds a segment's sequence number, and the zxid that
     /// precedes the segment's first record.
     pub segments: Vec<(u64, Zxid)>,
+    /// The bytes that compression has saved in those segments, by their sequence numbers.
+    pub savings: BTreeMap<u64, u64>,
     /// Sequence number and length of a preallocated segment that is still all zero.
     pub prepared: Option<(u64, u64)>,
     /// The number of markers written so far. The next marker stores this number as its counter. A marker records how
@@ -87,6 +91,8 @@ pub(super) struct ReplayEnd<'a> {
     pub(super) from: Zxid,
     /// The position after the last valid frame.
     pub(super) at: Position,
+    /// The bytes that compression has saved in the segment of `at`.
+    pub(super) saving: u64,
     pub(super) last: LastSegment,
 }
 
@@ -142,12 +148,21 @@ impl ReplayEnd<'_> {
                 Some(log_id) if is_behind => Position::start(log_id, self.from),
                 _ => self.at,
             },
-            is_appendable: matches!(self.last, LastSegment::Used(Tail::Clean)),
+            // An earlier release would take new frames in a segment of its own version for damage.
+            is_appendable: matches!(self.last, LastSegment::Used(Tail::Clean))
+                && index.segments.last().is_some_and(|last| !last.is_earlier),
             segments,
+            savings: self.savings(),
             prepared,
             marker_counter: index.markers.newest.map_or(0, |marker| marker.counter + 1),
         };
         Ok((tail, repairs))
+    }
+
+    fn savings(&self) -> BTreeMap<u64, u64> {
+        let later = self.index.segments.iter().skip(1).map(|segment| segment.header);
+        let stated = later.map(|header| (header.previous.sequence, header.previous_saving));
+        std::iter::once((self.at.sequence, self.saving)).chain(stated).filter(|&(_, bytes)| bytes > 0).collect()
     }
 
     /// Whether the log ends before the zxid of the snapshot that the replay started from. If so, the log has lost

@@ -42,7 +42,7 @@ impl SegmentVerifier {
         loop {
             let offset = self.at.map_or(0, |at| at.offset as usize);
             let rest = &self.ahead[offset - self.ahead_at..];
-            let len = FrameHeader::decode(rest).map_or(BLOCK_LEN, |it| FrameLayout::of(it.records_len as usize).len);
+            let len = FrameHeader::decode(rest).map_or(BLOCK_LEN, |it| FrameLayout::of(it.stored_len as usize).len);
             if (offset + len) as u64 > self.file_len {
                 return Err(self.damaged(self.file_len, "the file ends before its last record"));
             }
@@ -55,7 +55,7 @@ impl SegmentVerifier {
                 self.at = Some(self.check_header()?);
                 continue;
             };
-            match check_frame_within(&self.ahead, self.ahead_at, offset, self.expected.log_id, at) {
+            match check_frame_within(&self.ahead, self.ahead_at, offset, self.expected.log_id, at, Zxid::ZERO) {
                 FrameCheck::Good(frame) if frame.after.zxid >= self.expected.end => return Ok(None),
                 FrameCheck::Good(frame) => self.at = Some(frame.after),
                 FrameCheck::Bad { offset, what } => return Err(self.damaged(offset, what)),

@@ -105,9 +105,22 @@ fn in_parallel(one: &mut (dyn FnMut() + Send), other: &mut (dyn FnMut() + Send))
     }
 }
 
-/// The result of one decoding thread. On success, it holds the decoded znodes. On failure, it holds the offset of the
-/// bad frame and the error.
-type Decoded = Result<Part, (u64, ImageError)>;
+/// The result of one decoding thread. On success, it holds the decoded znodes. On failure, it holds the problem.
+type Decoded = Result<Part, Problem>;
+
+/// An offset in the file, and what is wrong there.
+type Problem = (u64, &'static str);
+
+/// Adds the znodes of a frame to `part`. A compressed frame is expanded into `buffer`.
+fn decode_frame(
+    frame: &SnapshotFrame,
+    lists: &ListNumbers,
+    part: &mut Part,
+    buffer: &mut Vec<u8>,
+) -> Result<(), Problem> {
+    let decoded = frame.payload(buffer).and_then(|payload| decode_znodes(payload, lists, part));
+    decoded.map_err(|(at, what)| (frame.offset_of(at), what))
+}
 
 /// Decodes znode frames until the channel closes, and sends each frame back for reuse.
 fn decode_frames(
@@ -115,8 +128,9 @@ fn decode_frames(
     used: &flume::Sender<SnapshotFrame>,
     mut part: Part,
 ) -> Decoded {
+    let mut buffer = Vec::new();
     for (frame, lists) in frames {
-        decode_znodes(frame.payload(), &lists, &mut part).map_err(|problem| (frame.offset, problem))?;
+        decode_frame(&frame, &lists, &mut part, &mut buffer)?;
         // Ignore a closed channel: the reading thread may have stopped on corruption.
         let _ = used.send(frame);
     }
@@ -150,11 +164,11 @@ impl Load<'_> {
         progress: &mut dyn FnMut(u64),
     ) -> Result<(), StorageError> {
         let mut part = self.new_part();
+        let mut buffer = Vec::new();
         while let Some(frame) = reader.next_frame(disk)? {
             progress(reader.offset());
             if !self.load_small(&frame)? {
-                decode_znodes(frame.payload(), &self.lists, &mut part)
-                    .map_err(|problem| self.damaged(frame.offset, problem))?;
+                decode_frame(&frame, &self.lists, &mut part, &mut buffer).map_err(|problem| self.damaged(problem))?;
             }
             reader.recycle(frame);
         }
@@ -213,20 +227,26 @@ impl Load<'_> {
                 Err(problem) => problems.push(problem),
             }
         }
-        if let Some((offset, problem)) = problems.into_iter().min_by_key(|(offset, _)| *offset) {
-            return Err(self.damaged(offset, problem));
+        if let Some(problem) = problems.into_iter().min_by_key(|(offset, _)| *offset) {
+            return Err(self.damaged(problem));
         }
         Ok(())
     }
 
-    fn damaged(&self, offset: u64, (at, what): ImageError) -> StorageError {
-        StorageError::damaged(self.name, offset + (field::PAYLOAD + at) as u64, what)
+    fn damaged(&self, (offset, what): Problem) -> StorageError {
+        StorageError::damaged(self.name, offset, what)
     }
 
     /// Loads a frame of sessions or ACLs and returns `true`. For a frame of znodes, loads nothing and returns `false`.
     fn load_small(&mut self, frame: &SnapshotFrame) -> Result<bool, StorageError> {
-        let error = |load: &Self, error| load.damaged(frame.offset, error);
-        let Some(kind) = kind_of(frame.payload()).map_err(|problem| error(self, problem))? else { return Ok(true) };
+        // The znodes come last. Their decoders expand the frames, and refuse records of any other kind.
+        if self.kind == RecordKind::Znodes {
+            return Ok(false);
+        }
+        let error = |load: &Self, (at, what): ImageError| load.damaged((frame.offset_of(at), what));
+        let mut buffer = Vec::new();
+        let payload = frame.payload(&mut buffer).map_err(|problem| error(self, problem))?;
+        let Some(kind) = kind_of(payload).map_err(|problem| error(self, problem))? else { return Ok(true) };
         if kind < self.kind {
             return Err(error(self, (0, "records out of order")));
         }
@@ -234,7 +254,7 @@ impl Load<'_> {
         if kind == RecordKind::Znodes {
             return Ok(false);
         }
-        for record in ImageRecords::new(frame.payload()) {
+        for record in ImageRecords::new(payload) {
             match record.map_err(|problem| error(self, problem))? {
                 ImageRecord::Session { session, timeout_ms } => {
                     self.sessions.insert(session, timeout_ms);

@@ -167,11 +167,15 @@ fn a_new_member_that_stops_during_its_first_sync_has_no_current_epoch() {
 
 /// Creates a new znode at the next zxid.
 fn create(tree: &mut Tree, path: &str) -> (Zxid, Vec<u8>) {
+    create_with(tree, path, b"data")
+}
+
+fn create_with(tree: &mut Tree, path: &str, data: &[u8]) -> (Zxid, Vec<u8>) {
     let zxid = tree.view().zxid().next();
     let header = TxnHeader { session: SessionId(1), cxid: 1, zxid, time: WallTime(zxid.0), op: OpCode::CREATE };
     let acl = AclList::OPEN;
     let kind = CreateKind::Persistent;
-    let create = CreateTxn { path: path.into(), data: Some(b"data"), acl: acl.borrowed(), kind, parent_cversion: 1 };
+    let create = CreateTxn { path: path.into(), data: Some(data), acl: acl.borrowed(), kind, parent_cversion: 1 };
     let txn = Txn::Create(create);
     tree.apply(&header, &txn, &mut Vec::new());
     let mut bytes = Vec::new();

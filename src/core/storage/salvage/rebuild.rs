@@ -208,8 +208,8 @@ impl Rebuild<'_, '_> {
         let (mut reader, last_segment) = (SpanReader::default(), spans.last().map_or(0, |span| span.after.sequence));
         for &span in &spans[start.unwrap_or(0)..] {
             self.fill(at, span.before)?;
-            match reader.records(disk, remains, span)? {
-                Some(mut records) => records.try_for_each(|record| self.apply(record, span.before))?,
+            match reader.frame(disk, remains, span)? {
+                Some(frame) => frame.records().try_for_each(|record| self.apply(record, span.before))?,
                 None => self.fill(span.before, span.after)?,
             }
             at = span.after;
@@ -230,7 +230,7 @@ impl Rebuild<'_, '_> {
             match fetch(source, from, to) {
                 Ok(records) => {
                     self.filled.push(Filled { after: from.zxid, through: to.zxid, source: source.name().to_owned() });
-                    return Ok(Records::new(&records, 0).try_for_each(|record| self.apply(record, from))?);
+                    return Ok(Records::new(&records, 0, false).try_for_each(|record| self.apply(record, from))?);
                 }
                 Err(reason) => reasons.push(format!("; {}: {reason}", source.name())),
             }

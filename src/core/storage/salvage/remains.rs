@@ -10,7 +10,7 @@ use crate::storage::log::format::{
     FrameHeader, Position, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX, SegmentHeader, segment_name, segment_sequence,
 };
 use crate::storage::log::marker::{MARKER_LEN, MARKER_NAME, Marker, Markers};
-use crate::storage::log::scan::{FrameCheck, Record, Tail, check_frame, check_tail, check_unopened};
+use crate::storage::log::scan::{Frame, FrameCheck, Tail, check_frame, check_tail, check_unopened};
 use crate::storage::snapshot::SnapshotReader;
 use crate::storage::snapshot::format::{installed_zxid, snapshot_zxid};
 
@@ -201,19 +201,19 @@ pub(super) struct SpanReader {
 }
 
 impl SpanReader {
-    /// The records of a span, or `None` if they cannot be read.
-    pub(super) fn records(
+    /// The frame of a span, or `None` if its records cannot be read.
+    pub(super) fn frame(
         &mut self,
         disk: &mut dyn Disk,
         remains: &Remains,
         span: Span,
-    ) -> Result<Option<impl Iterator<Item = Record<'_>> + use<'_>>, DiskError> {
+    ) -> Result<Option<Frame<'_>>, DiskError> {
         let Some(log_id) = remains.log_id.filter(|_| span.has_records) else { return Ok(None) };
         if self.sequence != Some(span.before.sequence) {
             (self.bytes, self.sequence) = (remains.segment(disk, span.before.sequence)?, Some(span.before.sequence));
         }
         match check_frame(&self.bytes, span.before.offset as usize, log_id, span.before) {
-            FrameCheck::Good(frame) => Ok(Some(frame.records())),
+            FrameCheck::Good(frame) => Ok(Some(frame)),
             _ => Ok(None),
         }
     }

@@ -52,8 +52,8 @@ impl<D: Disk> LogCopy<D> {
             spans => spans.insert((after, self.remains.spans_after(&mut self.disk, after)?)),
         };
         for &span in &spans[spans.partition_point(|span| span.after.zxid <= after)..] {
-            let mut records = self.reader.records(&mut self.disk, &self.remains, span)?.into_iter().flatten();
-            if !records.all(|record| record.zxid <= after || take(record.zxid, record.payload)) {
+            let Some(frame) = self.reader.frame(&mut self.disk, &self.remains, span)? else { continue };
+            if !frame.records().all(|record| record.zxid <= after || take(record.zxid, record.payload)) {
                 break;
             }
         }

@@ -177,7 +177,7 @@ fn the_operator_decides_if_the_cause_is_no_damage_or_nobody_else_has_the_data() 
     mixed.lose(&segment_name(1));
     let later_log = member(1, 4000);
     later_log.damage(&segment_name(4), |bytes| {
-        put_u32(bytes, segment_field::VERSION, 2);
+        put_u32(bytes, segment_field::VERSION, crate::storage::log::format::FORMAT_VERSION + 1);
         let crc = crc32fast::hash(&bytes[..segment_field::CRC]);
         put_u32(bytes, segment_field::CRC, crc);
     });

@@ -14,7 +14,7 @@
 //!     16    8  zxid of the version
 //!     24    8  offset of the frame in the file
 //!     32    4  number of the frame in the file
-//!     36    4  kind: 1 header, 2 records, 3 footer
+//!     36    4  kind: 1 header, 2 records, 3 footer, 4 compressed records
 //!     40    4  blocks in the frame
 //!     44    4  bytes of payload
 //!     48    4  records in the payload
@@ -37,14 +37,20 @@
 //! ```
 //!
 //! A record never spans two frames, so that frames can be decoded on several threads.
+//!
+//! The payload of a compressed frame is one [stream](crate::storage::compression) with its records. Version 1 has no such
+//! frames, and is otherwise the same.
 
 use crate::ids::Zxid;
+use crate::storage::compression::{BadStream, PLAIN_LEN_MAX, Packer, expand, is_worth_it, stream_start};
 use crate::storage::disk::{BLOCK_LEN, BlockBuf};
 use crate::storage::log::format::{UNSUPPORTED_VERSION, get_u32, get_u64, is_zero, put_u32, put_u64};
 
 const MAGIC_WORD: &[u8; 4] = b"zsnp";
 /// The version written into headers.
-pub const FORMAT_VERSION: u32 = 1;
+pub const FORMAT_VERSION: u32 = 2;
+/// The version without compressed frames.
+const PLAIN_VERSION: u32 = 1;
 
 /// Field offsets in a frame.
 pub mod field {
@@ -135,6 +141,8 @@ pub enum FrameKind {
     Records = 2,
     /// The last frame.
     Footer = 3,
+    /// Holds compressed records.
+    Compressed = 4,
 }
 
 /// The summary in a snapshot's header and footer.
@@ -158,20 +166,44 @@ pub struct SnapshotInfo {
 }
 
 /// Encodes the frames of a snapshot in order.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct SnapshotWriter {
+    version: u32,
     log_id: u64,
     info: SnapshotInfo,
     offset: u64,
     number: u32,
     records: u64,
     chain: crc32fast::Hasher,
+    /// The stream of the last frame that was to be compressed, and the length of its records.
+    stream: Vec<u8>,
+    plain_len: usize,
+}
+
+/// The length of a frame with this much payload.
+const fn frame_len(payload_len: usize) -> usize {
+    (field::PAYLOAD + payload_len).next_multiple_of(BLOCK_LEN)
 }
 
 impl SnapshotWriter {
     /// Creates a writer at the start of the file.
     pub fn new(log_id: u64, info: SnapshotInfo) -> Self {
-        Self { log_id, info, offset: 0, number: 0, records: 0, chain: crc32fast::Hasher::new() }
+        Self {
+            version: FORMAT_VERSION,
+            log_id,
+            info,
+            offset: 0,
+            number: 0,
+            records: 0,
+            chain: crc32fast::Hasher::new(),
+            stream: Vec::new(),
+            plain_len: 0,
+        }
+    }
+
+    /// Like [`Self::new`], for the archive's copy of a snapshot. It cannot have compressed frames.
+    pub(in crate::storage) fn plain(log_id: u64, info: SnapshotInfo) -> Self {
+        Self { version: PLAIN_VERSION, ..Self::new(log_id, info) }
     }
 
     /// File offset of the next frame.
@@ -197,6 +229,40 @@ impl SnapshotWriter {
         self.frame(FrameKind::Records, payload, count, block);
     }
 
+    /// Like [`Self::records_frame`], but compresses the records if that is worth it.
+    pub fn compressed_frame(&mut self, payload: &[u8], count: u32, packer: &mut Packer, block: &mut BlockBuf) {
+        assert!(self.version > PLAIN_VERSION, "a plain snapshot gets a compressed frame");
+        if payload.len() > PLAIN_LEN_MAX {
+            return self.records_frame(payload, count, block);
+        }
+        let mut stream = std::mem::take(&mut self.stream);
+        stream.clear();
+        stream.extend(stream_start(payload.len()));
+        packer.pack(payload, &mut stream);
+        if is_worth_it(frame_len(stream.len()), frame_len(payload.len())) {
+            self.records += u64::from(count);
+            self.frame(FrameKind::Compressed, &stream, count, block);
+        } else {
+            self.records_frame(payload, count, block);
+        }
+        self.stream = stream;
+        self.plain_len = payload.len();
+    }
+
+    /// How many bytes of records, up to `len_max`, will nearly fill the last block of the next compressed frame. The
+    /// padding would otherwise take a fifth of the file.
+    pub(in crate::storage) fn filling_len(&self, len_max: usize) -> usize {
+        // The next records may compress a little worse than the last ones.
+        let expected = self.stream.len() + self.stream.len() / 16;
+        if expected == 0 || !is_worth_it(expected, self.plain_len) {
+            return len_max;
+        }
+        match len_max * expected / self.plain_len / BLOCK_LEN {
+            0 => len_max,
+            blocks => (blocks * BLOCK_LEN - field::PAYLOAD) * self.plain_len / expected,
+        }
+    }
+
     /// Writes the footer, the last frame of a snapshot, to `block`.
     pub fn footer(&mut self, block: &mut BlockBuf) {
         let payload = self.info_payload();
@@ -205,7 +271,7 @@ impl SnapshotWriter {
 
     fn info_payload(&self) -> [u8; INFO_LEN] {
         let mut payload = [0; INFO_LEN];
-        put_u32(&mut payload, 0, FORMAT_VERSION);
+        put_u32(&mut payload, 0, self.version);
         put_u32(&mut payload, 4, self.info.digest_version | if self.info.is_fuzzy { FUZZY } else { 0 });
         put_u64(&mut payload, 8, self.info.sessions);
         put_u64(&mut payload, 16, self.info.acls);
@@ -217,7 +283,7 @@ impl SnapshotWriter {
 
     fn frame(&mut self, kind: FrameKind, payload: &[u8], records: u32, block: &mut BlockBuf) {
         use field::*;
-        let len = (PAYLOAD + payload.len()).next_multiple_of(BLOCK_LEN);
+        let len = frame_len(payload.len());
         block.resize(len);
         let bytes = block.bytes_mut();
         bytes[..PAYLOAD].fill(0);
@@ -254,10 +320,28 @@ pub struct FrameInfo {
     pub records: u32,
 }
 
+impl FrameInfo {
+    /// The records of `frame`, which this describes. Compressed ones are expanded into `buffer`.
+    pub(in crate::storage) fn expand<'a>(
+        &self,
+        frame: &'a [u8],
+        buffer: &'a mut Vec<u8>,
+    ) -> Result<&'a [u8], &'static str> {
+        let payload = &frame[field::PAYLOAD..][..self.payload_len];
+        if self.kind != FrameKind::Compressed {
+            return Ok(payload);
+        }
+        expand(payload, PLAIN_LEN_MAX, buffer).map_err(|_| BadStream::IN_FRAME)?;
+        Ok(buffer)
+    }
+}
+
 /// Validates the frames of a snapshot one after another. Each frame must belong to this snapshot, be at the right
 /// offset and come in the right order. The totals in the footer must match the frames before it.
 #[derive(Clone, Debug)]
 pub struct SnapshotValidator {
+    /// The header's format version, or 0.
+    version: u32,
     zxid: Zxid,
     log_id: Option<u64>,
     offset: u64,
@@ -273,7 +357,7 @@ impl SnapshotValidator {
     pub fn new(zxid: Zxid) -> Self {
         let info = SnapshotInfo { zxid, ..SnapshotInfo::default() };
         let chain = crc32fast::Hasher::new();
-        Self { zxid, log_id: None, offset: 0, number: 0, records: 0, chain, info, ended: false }
+        Self { version: 0, zxid, log_id: None, offset: 0, number: 0, records: 0, chain, info, ended: false }
     }
 
     /// File offset of the next frame.
@@ -353,10 +437,11 @@ impl SnapshotValidator {
             (1, 0) => FrameKind::Header,
             (2, 1..) => FrameKind::Records,
             (3, 1..) => FrameKind::Footer,
+            (4, 1..) if self.version > PLAIN_VERSION => FrameKind::Compressed,
             _ => return Err((at(KIND), "frame kind is unknown or out of order")),
         };
         let records = get_u32(frame, RECORDS);
-        if kind != FrameKind::Records {
+        if matches!(kind, FrameKind::Header | FrameKind::Footer) {
             self.validate_info(kind, &frame[PAYLOAD..PAYLOAD + payload_len])
                 .map_err(|what| (self.offset + PAYLOAD as u64, what))?;
         }
@@ -373,7 +458,8 @@ impl SnapshotValidator {
         if payload.len() != INFO_LEN {
             return Err("header or footer has the wrong length");
         }
-        if get_u32(payload, 0) != FORMAT_VERSION {
+        let version = get_u32(payload, 0);
+        if !(PLAIN_VERSION..=FORMAT_VERSION).contains(&version) {
             return Err(UNSUPPORTED_VERSION);
         }
         let info = SnapshotInfo {
@@ -386,8 +472,9 @@ impl SnapshotValidator {
             digest: get_u64(payload, 32),
         };
         if kind == FrameKind::Header {
+            self.version = version;
             self.info = info;
-        } else if info != self.info || get_u64(payload, 40) != self.records {
+        } else if (version, info) != (self.version, self.info) || get_u64(payload, 40) != self.records {
             return Err("footer does not match the header or the record count");
         }
         Ok(())

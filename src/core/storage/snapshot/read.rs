@@ -1,7 +1,7 @@
 //! Reads and validates a snapshot frame by frame. Each frame owns its bytes, so several threads can decode frames in
 //! parallel.
 
-use super::format::{FrameKind, SnapshotInfo, SnapshotValidator, field, snapshot_name};
+use super::format::{FrameInfo, FrameKind, SnapshotInfo, SnapshotValidator, field, snapshot_name};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_full;
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId};
@@ -18,17 +18,27 @@ const SPARE_LEN_MAX: usize = 256 << 10;
 pub struct SnapshotFrame {
     /// Byte offset in the file.
     pub offset: u64,
-    /// Number of records.
-    pub records: u32,
-    /// Length of the records in `bytes`.
-    payload_len: usize,
+    info: FrameInfo,
     bytes: Vec<u8>,
 }
 
 impl SnapshotFrame {
-    /// The records' bytes.
-    pub fn payload(&self) -> &[u8] {
-        &self.bytes[field::PAYLOAD..field::PAYLOAD + self.payload_len]
+    /// Number of records.
+    pub const fn records(&self) -> u32 {
+        self.info.records
+    }
+
+    /// The records' bytes. Compressed ones are expanded into `buffer`.
+    ///
+    /// # Errors
+    /// If they cannot be decompressed. Like the errors of their decoders, it has an offset in them and a description.
+    pub fn payload<'a>(&'a self, buffer: &'a mut Vec<u8>) -> Result<&'a [u8], (usize, &'static str)> {
+        self.info.expand(&self.bytes, buffer).map_err(|what| (0, what))
+    }
+
+    /// The offset in the file of the byte `at` of the records. For compressed ones, that of the frame's payload.
+    pub fn offset_of(&self, at: usize) -> u64 {
+        self.offset + (field::PAYLOAD + if self.info.kind == FrameKind::Compressed { 0 } else { at }) as u64
     }
 }
 
@@ -150,8 +160,8 @@ impl SnapshotReader {
         if self.validator.is_complete() {
             return Ok(None);
         }
-        let (kind, frame) = self.next_frame_of_any_kind(disk)?;
-        if kind == FrameKind::Records {
+        let frame = self.next_frame_of_any_kind(disk)?;
+        if frame.info.kind != FrameKind::Footer {
             return Ok(Some(frame));
         }
         let mut byte = [0];
@@ -201,7 +211,7 @@ impl SnapshotReader {
         }
     }
 
-    fn next_frame_of_any_kind(&mut self, disk: &mut dyn Disk) -> Result<(FrameKind, SnapshotFrame), StorageError> {
+    fn next_frame_of_any_kind(&mut self, disk: &mut dyn Disk) -> Result<SnapshotFrame, StorageError> {
         let offset = self.validator.offset();
         self.read_ahead(disk, BLOCK_LEN)?;
         let len = self
@@ -217,7 +227,7 @@ impl SnapshotReader {
         let info =
             self.validator.frame(&bytes).map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
         self.used = end;
-        Ok((info.kind, SnapshotFrame { offset, records: info.records, payload_len: info.payload_len, bytes }))
+        Ok(SnapshotFrame { offset, info, bytes })
     }
 
     /// Reads until at least `len` unused bytes are buffered, or until the file ends.

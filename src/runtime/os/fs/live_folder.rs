@@ -111,7 +111,7 @@ fn valid_part(bytes: &[u8], sequence: u64) -> (usize, bool) {
     let (mut end, mut is_clean) = (0, true);
     dump::scan_segment(bytes, sequence, &mut |item| match item {
         LogItem::Header(_) if is_clean => end = SECTOR_LEN,
-        LogItem::Frame { offset, header } if is_clean => end = offset as usize + header.len(),
+        LogItem::Frame { offset, header, .. } if is_clean => end = offset as usize + header.len(),
         LogItem::Torn { .. } | LogItem::Damaged { .. } => is_clean = false,
         _ => {}
     });

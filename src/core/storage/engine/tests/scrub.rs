@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use super::lost::{member_with, offer, recovered, run_checked, saved_epochs};
 use super::*;
-use crate::random::Random;
 use crate::storage::damaged::damaged_name;
+use crate::storage::disk::Took;
+use crate::storage::log::format::{FRAME_HEADER_LEN, FrameHeader, KIND_COMPRESSED};
 use crate::storage::log::marker::MARKER_NAME;
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -70,6 +71,27 @@ fn passes_keep_their_interval_and_change_no_intact_file() {
         assert_eq!(scrubbed.findings(), (Vec::new(), Vec::new(), passes));
     }
     assert!(scrubbed.rig.disk.files() == before);
+}
+
+#[test]
+fn a_pass_reads_compressed_frames_and_finds_their_damage() {
+    let mut scrubbed = Scrubbed::new();
+    let end = scrubbed.rig.core.frames.end;
+    let slow = Took { write: Some(Duration::from_millis(10)), sync: None };
+    (0..10).for_each(|_| scrubbed.rig.core.compressing.record_write(4096, slow));
+    scrubbed.rig.append(24);
+    scrubbed.wait(HOUR);
+    assert_eq!(scrubbed.findings(), (Vec::new(), Vec::new(), 1));
+    let name = segment_name(end.sequence);
+    let frame = end.offset as usize;
+    assert_eq!(
+        FrameHeader::decode(&scrubbed.rig.disk.files()[&name][frame..]).map(|it| it.kind),
+        Some(KIND_COMPRESSED)
+    );
+    scrubbed.rig.disk.rot(&name, frame + FRAME_HEADER_LEN + 30, 1);
+    scrubbed.wait(24 * HOUR);
+    assert_eq!(scrubbed.findings(), (vec![name.clone()], vec![name], 1));
+    scrubbed.assert_recovers();
 }
 
 #[test]

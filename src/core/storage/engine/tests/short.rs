@@ -22,7 +22,7 @@ fn tick(rig: &mut Rig) {
 
 fn append_one(rig: &mut Rig, len: usize) {
     let mut builder = BatchBuilder::new();
-    builder.push(Zxid(rig.next), &vec![7; len]);
+    builder.push(Zxid(rig.next), &Random::new(7).bytes(len));
     rig.next += 1;
     let batch = builder.finish().expect("one record");
     rig.cost += batch.cost();

@@ -16,7 +16,8 @@ fn how() -> engine::Options {
     engine::Options { segment_len: 64 << 10, record_len_max: 6000, snapshots_retained: 0, ..engine::Options::default() }
 }
 
-/// The files after each of 40 writes, and at last after a clean shutdown. A segment holds 15 writes.
+/// The files after each of 40 writes, and at last after a clean shutdown. A segment holds 15 writes, because every
+/// fourth one is compressed from two blocks to one.
 fn history() -> Vec<Files> {
     let mut disk = SimDisk::new(3);
     disk.set_birth(ORIGINAL);
@@ -24,7 +25,8 @@ fn history() -> Vec<Files> {
     let mut core = LogCore::open(&mut disk, how(), &log, 9).expect("no fault");
     let mut states = vec![disk.files()];
     for number in 1..=40 {
-        let (zxid, record) = create(&mut tree, &format!("/n{number}"));
+        let (zxid, record) =
+            create_with(&mut tree, &format!("/n{number}"), &vec![7; if number % 4 == 0 { 5000 } else { 4 }]);
         let mut builder = BatchBuilder::new();
         builder.push(zxid, &record);
         core.handle(Command::Append(builder.finish().expect("a record")));

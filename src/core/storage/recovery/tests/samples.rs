@@ -13,6 +13,7 @@ use flate2::read::GzDecoder;
 
 use super::*;
 use crate::session::Passwords;
+use crate::storage::log::segment_name;
 
 /// What the client and the server of a sample saw.
 struct Sample {
@@ -85,6 +86,8 @@ fn assert_loads(sample: &Sample) {
     let again = recover(&mut disk.restart(), &options, &mut |_| {}).expect("the continued sample loads");
     assert_eq!((again.tree.view().zxid(), again.sessions.get(&session)), (zxid, Some(&4000)));
     assert_has_the_clients_writes(again.tree.view(), sample);
+    let name = segment_name(recovered.log.tail.end.sequence);
+    assert!(disk.files()[&name] == disk_of(sample).files()[&name], "a segment of version 1 takes no further frame");
 }
 
 #[test]
