@@ -127,6 +127,15 @@ impl<const IS_ELECTION: bool> Work for Recipe<IS_ELECTION> {
         self.contenders[connection.number as usize].step != Step::Enter
     }
 
+    /// The queue is served to its end. Otherwise the longest waits would be missing from the latencies.
+    fn finishes(&self, connection: &Connection) -> bool {
+        IS_ELECTION || self.follows_up(connection)
+    }
+
+    fn awaits_event(&self, connection: &Connection) -> bool {
+        self.contenders[connection.number as usize].step == Step::AwaitEvent
+    }
+
     fn next(&mut self, connection: &mut Connection, since: u64) -> bool {
         let slot = |op| Slot::new(op, 0, since);
         let contender = &mut self.contenders[connection.number as usize];

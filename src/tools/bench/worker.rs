@@ -43,8 +43,8 @@ const REFUSER_AGE_MAX: u64 = 1_000_000_000;
 /// Timeout for opening a session, in nanoseconds.
 const OPEN_MAX: u64 = 20_000_000_000;
 
-/// How long the worker waits before it gives up, in nanoseconds. After its last request, the worker waits this long for
-/// the remaining responses. If it has no open connection, it waits this long for one to open.
+/// How long the worker waits before it gives up, in nanoseconds. At the end of a run, it waits this long for one more
+/// connection to finish. If it has no open connection, it waits this long for one to open.
 const STALL_TIMEOUT: u64 = 30_000_000_000;
 
 /// Maximum concurrent connection attempts per thread, so that the server's accept queue does not overflow. Churn
@@ -61,6 +61,11 @@ pub(super) trait Work: Send {
     /// Whether the connection's next request continues something that has begun. It then needs no turn in the schedule.
     fn follows_up(&self, _connection: &Connection) -> bool {
         false
+    }
+
+    /// Whether the connection sends its next request even after the end of the run, to finish what it has begun.
+    fn finishes(&self, _connection: &Connection) -> bool {
+        self.churns()
     }
 
     /// Adds the next request to the connection's batch. Returns false if no request is ready for this connection.
@@ -275,15 +280,23 @@ impl Worker {
         let mut due = Vec::new();
         let mut tick = now + TICK;
         let mut ending_since = None;
+        let mut fewest_waiting = usize::MAX;
+        let mut advanced_at = now;
         loop {
             self.issuing =
                 now < plan.until && !work.is_done() && !plan.stop.is_some_and(|stop| stop.load(Ordering::Relaxed));
             if !self.issuing {
-                let since = *ending_since.get_or_insert(now);
-                if !self.connections.iter().any(|each| is_busy(each, plan, self.churns) || work.awaits_event(each)) {
+                ending_since.get_or_insert(now);
+                let is_waiting = |each: &&Connection| is_busy(each, plan, self.churns) || work.awaits_event(each);
+                let waiting = self.connections.iter().filter(is_waiting).count();
+                if waiting == 0 {
                     break;
                 }
-                if now - since > STALL_TIMEOUT && plan.until != u64::MAX {
+                if waiting < fewest_waiting {
+                    fewest_waiting = waiting;
+                    advanced_at = now;
+                }
+                if now - advanced_at > STALL_TIMEOUT && plan.until != u64::MAX {
                     self.abort_waiting(work, record);
                     break;
                 }
@@ -447,9 +460,7 @@ impl Worker {
                         connection.issued += 1;
                         record.sent_late(now.saturating_sub(since), now);
                     }
-                    // The run is ending, so send no new requests. Workloads that repeatedly open and close sessions
-                    // (`churns`) are an exception, because they must still finish their open sessions.
-                    None if !self.issuing && !self.churns => break,
+                    None if !self.issuing && !work.finishes(connection) => break,
                     None => {
                         if !work.next(connection, now) {
                             break;

@@ -1,5 +1,7 @@
 //! Creates and removes the znodes of a load. Those of its groups last for all runs, and those of its crews for one.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use zoo_runtime::client::CreateMode;
@@ -19,8 +21,19 @@ use crate::common::columns::grouped;
 pub(super) struct Created {
     /// The root, its missing ancestors, and the folders below it.
     folders: Vec<String>,
-    groups: Vec<usize>,
+    groups: Vec<Begun>,
 }
+
+/// How far the creation of a group has come. Each needless delete would cost the servers a transaction.
+#[derive(Debug, Default)]
+struct Begun {
+    group: usize,
+    znodes: Reach,
+    children: Reach,
+}
+
+/// The number of a batch's requests up to the last one that was sent.
+type Reach = Arc<AtomicU64>;
 
 impl Created {
     pub(super) const fn is_empty(&self) -> bool {
@@ -49,8 +62,8 @@ impl Runner<'_> {
         let mut total = 0;
         for index in self.job.lasting_groups() {
             if !(args.reuse && self.has_group(layout, index)?) {
-                created.groups.push(index);
-                total += self.create_group(layout, index)?;
+                let begun = created.groups.push_mut(Begun { group: index, ..Begun::default() });
+                total += self.create_group(layout, begun)?;
             }
         }
         if args.prepare_only && total > 0 {
@@ -62,13 +75,16 @@ impl Runner<'_> {
     }
 
     /// Returns the number of znodes.
-    fn create_group(&mut self, layout: &Layout, index: usize) -> Result<u64, Failure> {
+    fn create_group(&mut self, layout: &Layout, begun: &Begun) -> Result<u64, Failure> {
         let job = self.job;
+        let index = begun.group;
         let group = &job.load.znodes[index];
         let template = |path: &str| Template::create(path, &job.values[index], CreateMode::Persistent);
-        self.for_each("creating znodes", Op::Create, (&template(&layout.key(index)), group.bytes), group.count, 1)?;
+        let znodes = template(&layout.key(index));
+        self.for_pairs("creating znodes", Op::Create, (&znodes, group.bytes), [group.count, 1], &begun.znodes)?;
         let children = template(&layout.key_child(index, group));
-        self.for_each("creating children", Op::Create, (&children, group.bytes), group.count, group.list_length)?;
+        let pairs = [group.count, group.list_length];
+        self.for_pairs("creating children", Op::Create, (&children, group.bytes), pairs, &begun.children)?;
         if self.is_stopped() {
             let left = if job.args.prepare_only { "; the created znodes are kept" } else { "" };
             return Err(Failure::Run(format!("interrupted while creating znodes{left}")));
@@ -99,11 +115,13 @@ impl Runner<'_> {
 
     pub(super) fn remove(&mut self, layout: &Layout, created: &Created) -> Result<(), Failure> {
         self.screen.show("removing");
-        for &index in &created.groups {
-            let group = &self.job.load.znodes[index];
-            let children = Template::delete(&layout.key_child(index, group));
-            self.for_each("removing children", Op::Delete, (&children, 0), group.count, group.list_length)?;
-            self.for_each("removing znodes", Op::Delete, (&Template::delete(&layout.key(index)), 0), group.count, 1)?;
+        for begun in &created.groups {
+            let group = &self.job.load.znodes[begun.group];
+            let children = Template::delete(&layout.key_child(begun.group, group));
+            let pairs = reached(&begun.children, group.list_length);
+            self.for_pairs("removing children", Op::Delete, (&children, 0), pairs, &Reach::default())?;
+            let znodes = Template::delete(&layout.key(begun.group));
+            self.for_each("removing znodes", Op::Delete, (&znodes, 0), reached(&begun.znodes, 1)[0])?;
         }
         for path in created.folders.iter().rev() {
             if !self.control.delete(path)? {
@@ -134,7 +152,7 @@ impl Runner<'_> {
             }
             if needs_parents {
                 let template = Template::create(&scratch.parent(), &Values::empty(), CreateMode::Persistent);
-                self.for_each("creating parents", Op::Create, (&template, 0), self.job.crews[index].connections, 1)?;
+                self.for_each("creating parents", Op::Create, (&template, 0), self.job.crews[index].connections)?;
             }
         }
         Ok(())
@@ -145,7 +163,7 @@ impl Runner<'_> {
         let index = self.job.crews[0].group;
         let group = &self.job.load.znodes[index];
         let template = Template::create(&scratch.parent(), &self.job.values[index], CreateMode::Persistent);
-        self.for_each("creating znodes", Op::Create, (&template, group.bytes), group.count, 1)
+        self.for_each("creating znodes", Op::Create, (&template, group.bytes), group.count)
     }
 
     /// Removes what the crews have created. A list might not hold all of it, so most goes by its numbers.
@@ -154,7 +172,7 @@ impl Runner<'_> {
         let first = self.job.crews[0];
         if first.role == Role::Deletes {
             let count = self.job.load.znodes[first.group].count;
-            self.for_each("removing znodes", Op::Delete, (&Template::delete(&scratches[0].parent()), 0), count, 1)?;
+            self.for_each("removing znodes", Op::Delete, (&Template::delete(&scratches[0].parent()), 0), count)?;
         }
         let left = |hand: &Hand| {
             Vec::from_iter(hand.worker.connections.iter().map(|connection| (connection.number, connection.made.left())))
@@ -173,14 +191,19 @@ impl Runner<'_> {
         Ok(())
     }
 
+    /// Sends a request for each number below `count`.
+    fn for_each(&mut self, what: &str, op: Op, request: (&Template, u32), count: u32) -> Result<(), Failure> {
+        self.for_pairs(what, op, request, [count, 1], &Reach::default())
+    }
+
     /// Sends a request for each pair of a number below `count`, and one below `each`.
-    fn for_each(
+    fn for_pairs(
         &mut self,
         what: &str,
         op: Op,
         request: (&Template, u32),
-        count: u32,
-        each: u32,
+        [count, each]: [u32; 2],
+        reach: &Reach,
     ) -> Result<(), Failure> {
         let total = u64::from(count) * u64::from(each);
         if total == 0 || op == Op::Create && self.is_stopped() {
@@ -189,7 +212,18 @@ impl Runner<'_> {
         let threads = self.job.args.threads as usize;
         self.batch(what, op, request, total, |hand| -> Numbers {
             let firsts = (hand.thread..count).step_by(threads);
-            Box::new(firsts.flat_map(move |first| (0..each).map(move |second| [first, second])))
+            let pairs = firsts.flat_map(move |first| (0..each).map(move |second| [first, second]));
+            let reach = Arc::clone(reach);
+            Box::new(pairs.inspect(move |&[first, second]| {
+                reach.fetch_max(u64::from(first) * u64::from(each) + u64::from(second) + 1, Ordering::Relaxed);
+            }))
         })
     }
+}
+
+/// The bounds of the pairs that cover all that a batch has sent.
+fn reached(reach: &Reach, each: u32) -> [u32; 2] {
+    let sent = reach.load(Ordering::Relaxed);
+    let each = u64::from(each);
+    [sent.div_ceil(each.max(1)), sent.min(each)].map(|bound| u32::try_from(bound).expect("at most the batch's bound"))
 }

@@ -88,6 +88,30 @@ def test_a_stall_beyond_the_end_shows(slow_writes, tmp_path, words):
     assert run["operations"] == 1 and run["seconds"] >= 2.5 and run["latency_us"]["max"] >= 2.5e6
 
 
+def test_a_wait_for_a_lock_beyond_the_end_shows(server, proxy):
+    delays = iter([2.5])
+
+    def send(sink, data):
+        if int.from_bytes(data[8:12]) == Op.DELETE:
+            time.sleep(next(delays, 0))
+        sink.sendall(data)
+
+    done = zoo_server("bench", "lock", "--connections", "8", "--warm-up", "0", "--duration", "2s", "--server", proxy(send), "--json")
+    run = json.loads(done.stdout)
+    assert done.returncode == 0 and run["operations"] == 8 and run["latency_us"]["max"] >= 2.5e6, done
+
+
+def test_an_interrupted_setup_deletes_only_what_it_has_begun(server):
+    words = ["bench", "get", "--server", server.address, "--keys", "20000000"]
+    with spawn_child([zoo_binary(), *words], stderr=subprocess.PIPE, text=True) as load:
+        wait_for("the first znodes", lambda: int(server.mntr()["zk_znode_count"]) > 100)
+        load.send_signal(signal.SIGINT)
+        said = load.communicate(timeout=60)[1]
+    with Client(server) as client:
+        assert load.returncode == 1 and "interrupted while creating" in said and not client.exists("/bench"), said
+        assert client.last_zxid < 10_000_000
+
+
 def test_a_distant_server_that_answers_everything_sustains_its_rate(proxy):
     def send(sink, data):
         # The writes are a second apart, so they stay in order.

@@ -263,6 +263,14 @@ impl Fit<'_> {
                 shape.paths.bytes.count < 0.9 * shape.total,
                 "The znodes that were hidden or not visited resemble the others.",
             ),
+            (
+                self.groups.iter().any(|group| group.list_length > 0 || group.weight(Task::Multi) > 0.0),
+                "Lists, multis and watches have znodes of their own, so the load's tree can have twice the znodes or more.",
+            ),
+            (
+                self.groups.iter().any(|group| group.list_length == LIST_BYTES_MAX / group.name_bytes),
+                "The longest lists are shorter here, because clients would refuse them.",
+            ),
             (writes.unreadable > 0, "Parts of the log could not be read, and are left out."),
         ];
         for guess in general.into_iter().filter_map(|(holds, guess)| holds.then_some(guess)).chain(self.guesses.clone())

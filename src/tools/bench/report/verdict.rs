@@ -183,6 +183,13 @@ mod tests {
     }
 
     #[test]
+    fn a_missed_goal_is_a_failure_although_the_rate_was_sustained() {
+        let goal = json!({ "text": "p99=1us", "met": false, "searched": false });
+        let missed = json!({ "name": "old", "options.rate": 100, "sustained": true, "goal": goal });
+        assert!(said([missed]).starts_with("old has not handled the load"));
+    }
+
+    #[test]
     fn nothing_is_claimed_without_rounds_or_across_rates() {
         let at = |name, rate| json!({ "name": name, "options.rate": rate });
         assert!(said([at("old", 100), at("new", 6400)]).starts_with("These servers cannot be compared"));

@@ -145,7 +145,8 @@ impl Saved {
 
     /// Whether it has had no fault, and has kept its rate if it had one.
     pub(in crate::bench) fn is_good(&self) -> bool {
-        self.operations > 0 && !self.has_faults() && self.sustained != Some(false)
+        let is_fast_enough = self.sustained != Some(false) && self.goal.as_ref().is_none_or(|goal| goal.met);
+        self.operations > 0 && !self.has_faults() && is_fast_enough
     }
 
     pub(in crate::bench) fn meets_goal(&self) -> bool {
