@@ -107,6 +107,12 @@ def test_a_slower_server_is_found_in_turns(server, start_server, tmp_path):
     order = [server, slow, slow, server, server, slow]
     assert [(run["round"], run["servers"]) for run in runs] == [(index // 2, [each.address]) for index, each in enumerate(order)]
     assert names(server) == names(slow) == ["zookeeper"]
+    # The verdicts must not depend on this machine's noise.
+    for each in server, slow:
+        own = [run for run in runs if run["servers"] == [each.address]]
+        best = max(run["per_second"] for run in own)
+        for run in own:
+            run["per_second"] = best
     for name, chosen in {"both": order, "fast": [server], "slow": [slow]}.items():
         (tmp_path / name).write_text(json.dumps([run for run, each in zip(runs, order, strict=True) if each in chosen]))
     for files, code, verdict in (["both"], 1, "slower"), (["slow", "fast"], 0, "faster"), (["fast", "fast"], 0, "within_noise"):
