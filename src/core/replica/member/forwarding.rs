@@ -51,9 +51,19 @@ struct ResumingClient {
 
 /// What a role needs to know of a transaction that it has applied.
 pub(super) struct Outcome {
-    pub(super) mismatch: Option<DigestMismatch>,
+    mismatch: Option<DigestMismatch>,
+    reconfigured_by: Option<SessionId>,
+}
+
+impl Outcome {
+    pub(super) const fn mismatch(&self) -> Option<DigestMismatch> {
+        self.mismatch
+    }
+
     /// The session of this server's client, if the transaction has answered its `reconfig`.
-    pub(super) reconfigured_by: Option<SessionId>,
+    pub(super) const fn reconfigured_by(&self) -> Option<SessionId> {
+        self.reconfigured_by
+    }
 }
 
 /// Lets the leader log the sessions that have begun while no quorum had disk space, once one has.

@@ -70,7 +70,7 @@ impl Kept {
     /// Applies a record, and queues its response and watch events.
     pub(super) fn apply(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
         self.forwarded.prepare_catch_up(common, record);
-        Ok(self.forwarded.apply(common, record)?.mismatch)
+        Ok(self.forwarded.apply(common, record)?.mismatch())
     }
 
     /// Submits the open batch, once the member has the new leader's history. Returns the writes that this history

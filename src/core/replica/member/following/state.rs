@@ -714,10 +714,10 @@ impl Following {
     /// Applies a record to the newest state, and queues its responses and watch events.
     fn apply_and_answer(&mut self, common: &mut Common, record: &[u8]) -> Result<Option<DigestMismatch>, FollowError> {
         let outcome = self.forwarding.apply(common, record)?;
-        if let Some(session) = outcome.reconfigured_by {
+        if let Some(session) = outcome.reconfigured_by() {
             self.reconfiguration.note_answer(session);
         }
-        Ok(outcome.mismatch)
+        Ok(outcome.mismatch())
     }
 
     /// Activates a configuration on the leader's instruction.
