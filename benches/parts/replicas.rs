@@ -47,7 +47,9 @@ impl Replicas {
         let membership = Arc::new(Membership::parse_text(&text).expect("a valid list of members"));
         let options = tree::Options { recent_bytes_max: Some(RecentChanges::BYTES_MAX), ..tree::Options::default() };
         let server = |id: usize| {
-            let (my_id, tree, zxid) = (ServerId(id as i64), Tree::new(options), Zxid::ZERO);
+            let my_id = ServerId(id as i64);
+            let tree = Tree::new(options);
+            let zxid = Zxid::ZERO;
             let sessions = Sessions::new(2000, first_id(my_id, WALL));
             let pipeline = Pipeline::new(pipeline::Options::default(), tree, sessions, zxid);
             let (member, history) =
