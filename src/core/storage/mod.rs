@@ -39,6 +39,7 @@ pub mod engine;
 pub mod epochs;
 pub mod error;
 pub mod image;
+mod image_loader;
 mod import_header;
 pub mod intent;
 pub mod later;

@@ -1,26 +1,28 @@
 //! Builds a tree from the znodes of a snapshot, which may arrive in any order and on several threads.
 //!
-//! The threads first decode their znodes, compute the CRCs and hash the paths, which is most of the work. Each thread
-//! collects its results in its own [`Part`].
+//! It takes two passes, and all threads share each:
 //!
-//! [`Loader::finish_load`] then sorts the znodes and builds the maps in bulk ([`super::map::Leaves`]). There is one map
-//! of all znodes, and one child map for each parent. These two kinds of map are independent until the end, so two
-//! threads can build them in parallel.
+//! 1. A thread adds znodes to its own [`Part`]. While a znode is in the cache, the thread does all that needs its bytes:
+//!    the digest, and the hashes of its path, its parent and its name.
+//! 2. [`Loader::finish_load_by`] sorts the entries by those hashes and builds the maps ([`bins`]), without reading the
+//!    znodes again.
+
+mod bins;
 
 use std::collections::BTreeMap;
-use std::hint::black_box;
 
 use thiserror::Error;
 
+pub use self::bins::Crew;
+use self::bins::{Bins, Built, Family};
 use super::acl_table::AclId;
 use super::digest::Sum;
 use super::ephemeral_type::OwnerKind;
-use super::map::{AHEAD_MAX, Entry, Leaves, Map, SharedBytes, SharedStr};
+use super::map::{AHEAD_MAX, SharedBytes, SharedStr};
 use super::quota::{LIMITS_NAME, QUOTA_ROOT, quota_subject};
 use super::stat::StatPersisted;
-use super::subtrees::Usage;
 use super::writer::{Options, Tree, size_of_znode};
-use super::znode::{ChildName, Children, NodeOptions, Znode, listed_bytes, name_in, split_path};
+use super::znode::{Children, NodeOptions, Znode, split_path};
 use crate::ids::Zxid;
 use crate::wire::acl::AclList;
 use crate::wire::session_key::SessionKey;
@@ -47,9 +49,7 @@ pub enum LoadError {
 /// part.
 pub struct Part {
     options: NodeOptions,
-    znodes: Leaves<Znode>,
-    /// One entry for each znode except the root.
-    children: Vec<Child>,
+    bins: Bins,
     digest: Sum,
     data_size: u64,
     /// For each ACL id: the number of znodes that use it, and the path of one of them. The path goes into the error if
@@ -65,24 +65,11 @@ pub struct Part {
     pathless: Option<SharedStr>,
 }
 
-/// A znode on its way into its parent's child map. All exist at once, so their size adds to the peak memory of a start.
-struct Child {
-    /// Brings siblings together. Different parents may have the same hash.
-    parent_hash: u32,
-    data_len: u32,
-    path: SharedStr,
-}
-
-fn parent_of(path: &str) -> &str {
-    split_path(path).expect("a child's path has a parent").0
-}
-
 impl Part {
     fn new(options: &Options) -> Self {
         Self {
             options: options.node_options(),
-            znodes: Leaves::new(options.hash_seed),
-            children: Vec::new(),
+            bins: Bins::new(options.hash_seed),
             digest: Sum::default(),
             data_size: 0,
             lists: BTreeMap::new(),
@@ -95,18 +82,17 @@ impl Part {
 
     /// The number of znodes added so far.
     pub fn len(&self) -> usize {
-        self.znodes.len()
+        self.bins.len()
     }
 
     /// Whether no znodes have been added.
     pub fn is_empty(&self) -> bool {
-        self.znodes.is_empty()
+        self.len() == 0
     }
 
     /// Reserves capacity for this many more znodes.
     pub fn reserve(&mut self, znodes: usize) {
-        self.znodes.reserve(znodes);
-        self.children.reserve(znodes);
+        self.bins.reserve(znodes);
     }
 
     /// Adds a znode. An empty `path` means the root, as in Apache's snapshots. `acl` must come from
@@ -127,17 +113,15 @@ impl Part {
         let is_nearly_full = znode.is_nearly_full() || znode.data_len() >= self.value_bytes_high;
         self.nearly_full.extend(is_nearly_full.then(|| path.clone()));
         if let Some((parent, _)) = split_path(path) {
-            let parent_hash = Znode::hash(parent, self.znodes.heap_seed()) as u32;
-            self.children.push(Child { parent_hash, data_len: znode.data_len() as u32, path: path.clone() });
+            self.bins.add_child(parent, &znode);
         } else if &**path != "/" && self.pathless.is_none() {
             self.pathless = Some(path.clone());
         }
-        self.znodes.push(znode);
+        self.bins.add_znode(znode);
     }
 
     fn append(&mut self, mut other: Self) {
-        self.znodes.append(other.znodes);
-        self.children.append(&mut other.children);
+        self.bins.append(other.bins);
         self.digest = self.digest.wrapping_add(other.digest);
         self.data_size += other.data_size;
         for (list, (znodes, path)) in other.lists {
@@ -148,13 +132,6 @@ impl Part {
         self.pathless = self.pathless.take().or(other.pathless);
     }
 }
-
-/// Runs two closures, sequentially or in parallel, and returns when both have finished.
-pub type Both<'a> = &'a dyn Fn(&mut (dyn FnMut() + Send), &mut (dyn FnMut() + Send));
-
-/// The children of one parent znode. The fields are one child's path (used to find the parent), the map of child names,
-/// the children's count and total size, and the size of their list.
-type Family = (SharedStr, Map<ChildName>, Usage, u32);
 
 /// Builds a tree from the parts of a snapshot.
 pub struct Loader {
@@ -199,34 +176,19 @@ impl Loader {
 
     /// Builds the tree as of `zxid`. Drops unused ACLs and, like Apache, recomputes quota usage.
     pub fn finish_load(self, zxid: Zxid) -> Result<Tree, LoadError> {
-        self.finish_load_by(zxid, &|one, other| {
-            one();
-            other();
-        })
+        self.finish_load_by(zxid, &|work| work())
     }
 
-    /// Like [`Loader::finish_load`], but splits the work into two closures and passes them to `both`, which may run
-    /// them in parallel.
-    pub fn finish_load_by(self, zxid: Zxid, both: Both<'_>) -> Result<Tree, LoadError> {
+    /// Like [`Loader::finish_load`], with the help of other threads.
+    pub fn finish_load_by(self, zxid: Zxid, crew: Crew<'_>) -> Result<Tree, LoadError> {
         let Self { mut tree, part } = self;
-        let Part { znodes, mut children, digest, data_size, lists, owned, nearly_full, pathless, .. } = part;
-        let mut names = Leaves::new(znodes.heap_seed());
-        let (mut znodes, mut map, mut families) = (Some(znodes), None, Vec::new());
-        let heap = &mut tree.heap;
-        both(&mut || map = znodes.take().map(|znodes| znodes.into_map(heap)), &mut || {
-            families = raise_families(&mut names, std::mem::take(&mut children));
-        });
-        names.finish(&mut tree.heap);
-        let head = &mut tree.head;
-        let mut problem = None;
-        match map.expect("the first closure was run") {
-            Ok(map) => head.nodes = map,
-            Err(znode) => problem = Some(LoadError::Duplicate(znode.path)),
-        }
-        if problem.is_none() && head.znode("/").is_none() {
-            problem = Some(LoadError::NoRoot);
-        }
-        problem = problem.or_else(|| pathless.map(LoadError::DanglingParent));
+        let Part { bins, digest, data_size, lists, owned, nearly_full, pathless, .. } = part;
+        let Built { znodes, families, duplicate } = bins.build(&mut tree.heap, crew);
+        tree.head.nodes = znodes;
+        let problem = duplicate
+            .map(LoadError::Duplicate)
+            .or_else(|| tree.head.znode("/").is_none().then_some(LoadError::NoRoot))
+            .or_else(|| pathless.map(LoadError::DanglingParent));
         adopt_families(&mut tree, families, problem)?;
         tree.head.digest = digest;
         tree.head.data_size = data_size;
@@ -257,8 +219,16 @@ impl Loader {
 /// an earlier step of the load has failed. In that case this function only frees the child maps and returns that error.
 fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<LoadError>) -> Result<(), LoadError> {
     let mut parents = Vec::with_capacity(families.len());
-    for (path, mut children, usage, list_bytes) in families {
-        match tree.head.nodes.get_mut(&mut tree.heap, parent_of(&path)) {
+    let mut rest = families.into_iter();
+    loop {
+        if rest.len().is_multiple_of(AHEAD_MAX) {
+            let group = rest.as_slice().iter().take(AHEAD_MAX);
+            tree.head.prefetch(&Vec::from_iter(group.map(|family| family.parent().as_bytes())));
+        }
+        let Some(family) = rest.next() else { break };
+        let parent = tree.head.nodes.get_mut(&mut tree.heap, family.parent());
+        let Family { child: path, names: mut children, usage, list_bytes } = family;
+        match parent {
             Some(parent) if problem.is_none() => {
                 let subtree = tree.subtrees.open(&parent.path);
                 parents.push((parent.path.clone(), subtree, usage));
@@ -286,77 +256,4 @@ fn adopt_families(tree: &mut Tree, families: Vec<Family>, mut problem: Option<Lo
     }
     tree.subtrees.publish(&mut tree.head.large, &mut tree.heap);
     Ok(())
-}
-
-/// Builds the child map of each parent. Each map is returned with the path of one child, from which the caller derives
-/// the parent's path.
-fn raise_families(names: &mut Leaves<ChildName>, mut children: Vec<Child>) -> Vec<Family> {
-    children.sort_unstable_by_key(|child| child.parent_hash);
-    let mut families = Vec::new();
-    // Each pass takes one family for each hash, and leaves the others for the next pass.
-    while !children.is_empty() {
-        let mut rest = prefetching(std::mem::take(&mut children)).peekable();
-        while let Some(first) = rest.next() {
-            let (hash, path, mut usage) = (first.parent_hash, first.path.clone(), Usage::default());
-            let (parent, mut list_bytes) = (parent_of(&path), 0_u32);
-            let others = std::iter::from_fn(|| rest.next_if(|child| child.parent_hash == hash));
-            for child in std::iter::once(first).chain(others) {
-                if parent_of(&child.path) == parent {
-                    usage = usage.plus(Usage::of_znode(&child.path, child.data_len as usize));
-                    list_bytes = list_bytes.wrapping_add(listed_bytes(name_in(&child.path)));
-                    names.push(ChildName(child.path));
-                } else {
-                    children.push(child);
-                }
-            }
-            families.push((path, names.take_map(), usage, list_bytes));
-        }
-    }
-    families
-}
-
-/// Yields `children`, and loads their paths into the cache in groups, so that the misses overlap.
-fn prefetching(children: Vec<Child>) -> impl Iterator<Item = Child> {
-    let mut rest = children.into_iter();
-    std::iter::from_fn(move || {
-        if rest.len().is_multiple_of(AHEAD_MAX) {
-            let group = || rest.as_slice().iter().take(AHEAD_MAX).map(|child| child.path.as_bytes());
-            black_box(group().fold(0, |seen, path| seen ^ path.len()));
-            black_box(group().fold(0, |seen, path| seen ^ path[path.len() / 2] ^ path[path.len() - 1]));
-        }
-        rest.next()
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn parents_whose_hashes_are_equal_keep_their_own_children() {
-        let (mut names, mut children) = (Leaves::new(1), Vec::new());
-        let parents = ["/a", "/b", "/", "/a/a"];
-        for number in 0..40 {
-            let parent = parents[number * 7 % 4];
-            let path: SharedStr = format!("{}/{number}", parent.trim_end_matches('/')).as_str().into();
-            // Simulate a hash collision: all parents except `/a/a` get the same hash.
-            children.push(Child { parent_hash: u32::from(parent == "/a/a"), data_len: 0, path });
-        }
-        let families = raise_families(&mut names, children);
-        let mut tree = Tree::without_znodes(Options { hash_seed: 1, ..Options::default() });
-        names.finish(&mut tree.heap);
-        let mut seen = BTreeSet::new();
-        for (path, mut children, ..) in families {
-            let parent = split_path(&path).expect("a child's path").0;
-            assert!(seen.insert(parent.to_owned()), "{parent} has two sibling groups");
-            let mut expected: BTreeSet<String> =
-                (0..40).filter(|number| parents[number * 7 % 4] == parent).map(|number| number.to_string()).collect();
-            assert!(children.iter().all(|child| expected.remove(child.key())), "wrong child in {parent}");
-            assert!(expected.is_empty(), "{parent} lacks {expected:?}");
-            children.clear(&mut tree.heap);
-        }
-        assert_eq!(seen.len(), parents.len());
-    }
 }

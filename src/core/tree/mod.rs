@@ -69,7 +69,7 @@ pub use acl_table::{AclEntry, AclId, ReplacedAcl};
 pub use defragment::Defragmentation;
 pub use ip_range::IpRange;
 pub use listing::{Listing, Portion, Stamp};
-pub use load::{Both, LoadError, Loader, Part};
+pub use load::{Crew, LoadError, Loader, Part};
 pub use map::{AHEAD_MAX, Cursor, HeapStats, SharedBytes, SharedStr};
 pub use prefetch::guess_path;
 pub use recent::{RecentChange, RecentChanges};

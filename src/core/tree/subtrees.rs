@@ -28,8 +28,8 @@ use super::znode::{Descendants, SubtreeId, Znode, split_path};
 pub const LARGE: u32 = 4096;
 
 /// The relative cost of visiting a znode. A visit hashes the path, so a long path counts like several znodes.
-pub(super) const fn weight(path: &str) -> u64 {
-    1 + path.len() as u64 / 256
+pub(super) const fn weight(path_len: usize) -> u64 {
+    1 + path_len as u64 / 256
 }
 
 /// The totals for a set of znodes: their count, the size of their data in bytes, and their [`weight`].
@@ -43,7 +43,11 @@ pub(super) struct Usage {
 impl Usage {
     /// The usage of one znode with `bytes` of data.
     pub(super) const fn of_znode(path: &str, bytes: usize) -> Self {
-        Self { znodes: 1, bytes: bytes as u64, weight: weight(path) }
+        Self::of_lens(path.len(), bytes)
+    }
+
+    pub(super) const fn of_lens(path_len: usize, bytes: usize) -> Self {
+        Self { znodes: 1, bytes: bytes as u64, weight: weight(path_len) }
     }
 
     /// Adds two usages with wrapping arithmetic. While changes are being undone, a total can drop below zero for a

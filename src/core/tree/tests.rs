@@ -53,7 +53,7 @@ fn check_totals(tree: &Tree) {
             let total = totals.entry(&path[..end]).or_default();
             *total = (total.0 + 1, total.1 + znode.data_len() as u64);
             *weights.entry(&path[..end]).or_default() +=
-                if end < path.len() { super::subtrees::weight(path) } else { 0 };
+                if end < path.len() { super::subtrees::weight(path.len()) } else { 0 };
         }
     }
     assert_eq!(tree.subtrees.len(), totals.values().filter(|(znodes, _)| *znodes > 1).count(), "totals in use");

@@ -1,134 +1,142 @@
-//! Builds a map from all its entries at once, without lookups or copies. This is used when a tree is loaded.
+//! Builds maps from all their entries at once, without lookups or copies. This is used when a tree is loaded.
 //!
 //! Inserting a million entries one by one would descend the trie a million times through uncached nodes, and would copy
-//! each bucket as it grows. Instead, this module allocates the leaves contiguously as entries arrive, and then sorts
-//! them in trie order ([`rank`]). Each bucket and branch is built once, at its final size, from a slice of the sorted
-//! array.
+//! each bucket as it grows. Instead, each entry gets its leaf and its hash as it arrives, while it is in the cache. The
+//! leaves are then sorted in trie order ([`rank`]), and each bucket and branch is built once, at its final size.
 //!
-//! Each [`Leaves`] allocates from its own heap, so any number of threads can collect entries independently. When a map
-//! is finished, its nodes are handed over to the heap that will be used to edit it. The finished map does not depend on
-//! the order in which the entries were added.
+//! Any number of threads can do that, each with its own [`Builder`]. The finished map does not depend on the order in
+//! which the entries have arrived.
 
 use std::marker::PhantomData;
+use std::mem::ManuallyDrop;
 
-use super::node::{Node, Slot, rank};
+use super::fanout::FANOUT;
+use super::heap::FIRST_VERSION;
+use super::node::{BUCKET_SPLIT, Leaf, Node, Slot, digit_of_rank, rank, tag};
 use super::{Entry, Heap, Map};
 
-/// Entries collected for building one or more maps.
-pub(crate) struct Leaves<E: Entry> {
+/// The number of [`Subtrie`]s of a map.
+pub(crate) const SUBTRIES: usize = FANOUT;
+
+/// A key's position in the order of the trie. Different keys can have the same one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Rank(u64);
+
+impl Rank {
+    pub(crate) fn of<E: Entry>(key: &E::Key, seed: u64) -> Self {
+        Self(rank(E::hash(key, seed)))
+    }
+
+    /// The index of the [`Subtrie`] that has the key.
+    pub(crate) fn subtrie(self) -> usize {
+        digit_of_rank(self.0, 0)
+    }
+}
+
+/// An entry that has its leaf, but is in no map yet.
+pub(crate) struct Loose<E: Entry> {
+    rank: Rank,
+    /// Points to a leaf of `E`, which this value owns.
+    slot: Slot,
+    entry: PhantomData<E>,
+}
+
+// SAFETY: it owns its leaf, like a `Box`, and an entry is `Send`.
+unsafe impl<E: Entry> Send for Loose<E> {}
+
+impl<E: Entry> Loose<E> {
+    pub(crate) fn new(entry: E, seed: u64) -> Self {
+        let hash = E::hash(entry.key(), seed);
+        let slot = Slot::leaf(Leaf::allocate(FIRST_VERSION, entry), tag(hash));
+        Self { rank: Rank(rank(hash)), slot, entry: PhantomData }
+    }
+
+    pub(crate) const fn rank(&self) -> Rank {
+        self.rank
+    }
+
+    pub(crate) fn entry(&self) -> &E {
+        // SAFETY: `self` owns this leaf of `E`, and nothing changes it while `self` is borrowed.
+        unsafe { &self.slot.as_leaf::<E>().as_ref().entry }
+    }
+
+    fn node(&self) -> Node {
+        // SAFETY: the slot points to a leaf of `E`.
+        Node::leaf(unsafe { self.slot.as_leaf::<E>() })
+    }
+}
+
+impl<E: Entry> Drop for Loose<E> {
+    fn drop(&mut self) {
+        // SAFETY: `self` owns the leaf, which is in no map.
+        unsafe { self.node().free() };
+    }
+}
+
+/// The entries below one child of a map's root. [`Map::join`] makes them usable.
+pub(crate) struct Subtrie<E: Entry>(Map<E>);
+
+/// Builds one map or subtrie after the other. Call [`Builder::finish`] before editing or clearing them.
+pub(crate) struct Builder<E: Entry> {
     heap: Heap,
-    /// The leaves collected so far. The `u64` is the rank of the leaf's hash: sorting by rank puts the leaves in trie
-    /// order. The `Slot` points to the leaf.
+    /// The ranks and the leaves of the next map.
     leaves: Vec<(u64, Slot)>,
     entries: PhantomData<E>,
 }
 
-// SAFETY: `Leaves` owns its leaves, just as a Vec owns its elements, and the entries in the leaves are Send.
-unsafe impl<E: Entry> Send for Leaves<E> {}
-// SAFETY: a shared reference exposes only the length and the seed.
-unsafe impl<E: Entry> Sync for Leaves<E> {}
+// SAFETY: it owns its leaves, just as a Vec owns its elements, and the entries in the leaves are `Send`.
+unsafe impl<E: Entry> Send for Builder<E> {}
 
-impl<E: Entry> Leaves<E> {
-    /// Creates an empty collection of leaves, from which maps can be built. [`Leaves::finish`] later moves those maps
-    /// to a destination heap, whose hash seed must be `heap_seed`. Do not freeze a version of that heap
-    /// (`Heap::freeze`) until all the maps have moved there.
-    pub(crate) fn new(heap_seed: u64) -> Self {
-        Self { heap: Heap::new(heap_seed), leaves: Vec::new(), entries: PhantomData }
+impl<E: Entry> Builder<E> {
+    pub(crate) fn new(seed: u64) -> Self {
+        Self { heap: Heap::new(seed), leaves: Vec::new(), entries: PhantomData }
     }
 
-    /// The seed that was passed to `new`.
-    pub(crate) fn heap_seed(&self) -> u64 {
-        self.heap.seed()
+    /// Adds an entry with this builder's seed. The entries of a map must come in the order of their ranks.
+    pub(crate) fn push(&mut self, loose: Loose<E>) {
+        let loose = ManuallyDrop::new(loose);
+        assert!(self.leaves.last().is_none_or(|&(last, _)| last <= loose.rank.0), "the entries are not sorted");
+        self.heap.count_new(loose.node());
+        self.leaves.push((loose.rank.0, loose.slot));
     }
 
-    /// The number of entries added.
-    pub(crate) fn len(&self) -> usize {
-        self.leaves.len()
-    }
-
-    /// Whether no entry has been added.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.leaves.is_empty()
-    }
-
-    /// Reserves capacity for this many more entries.
-    pub(crate) fn reserve(&mut self, entries: usize) {
-        self.leaves.reserve(entries);
-    }
-
-    /// Appends an entry.
-    pub(crate) fn push(&mut self, entry: E) {
-        let hash = E::hash(entry.key(), self.heap.seed());
-        let leaf = self.heap.new_leaf(entry, hash);
-        self.leaves.push((rank(hash), leaf));
-    }
-
-    /// Appends all entries of `other`.
-    ///
-    /// # Panics
-    /// If the seeds differ.
-    pub(crate) fn append(&mut self, mut other: Self) {
-        self.heap.absorb(std::mem::replace(&mut other.heap, Heap::new(self.heap.seed())));
-        self.leaves.append(&mut other.leaves);
-    }
-
-    /// Builds one map of all entries and moves its nodes to `heap`.
-    ///
-    /// # Errors
-    /// If two entries have the same key. The error holds a copy of one of these entries.
-    ///
-    /// # Panics
-    /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
-    pub(crate) fn into_map(mut self, heap: &mut Heap) -> Result<Map<E>, Box<E>> {
-        self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
-        for equal in self.leaves.chunk_by(|(one, _), (other, _)| one == other) {
-            for (index, &(_, slot)) in equal.iter().enumerate().skip(1) {
-                // SAFETY: `self` owns these leaves of `E` and keeps them alive until a map takes them.
-                let entry = unsafe { &slot.as_leaf::<E>().as_ref().entry };
-                // SAFETY: `self` also owns the earlier leaves and keeps them alive.
-                let mut before = equal[..index].iter().map(|(_, slot)| unsafe { &slot.as_leaf::<E>().as_ref().entry });
-                if before.any(|other| other.matches(entry.key())) {
-                    return Err(Box::new(entry.copy_on_write()));
-                }
-            }
-        }
-        let leaves = std::mem::take(&mut self.leaves);
-        let root = self.heap.build(&leaves, 0);
-        heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));
-        Ok(Map { root, len: leaves.len(), entries: PhantomData })
-    }
-
-    /// Builds a map from the entries that were added since the last call. They must have distinct keys.
-    ///
-    /// Call [`Leaves::finish`] before using the map. That call moves the map's nodes to the heap that is used for later
-    /// edits.
+    /// Builds a map of the entries that were added since the last one.
     pub(crate) fn take_map(&mut self) -> Map<E> {
-        self.leaves.sort_unstable_by_key(|&(rank, _)| rank);
-        let map = Map { root: self.heap.build(&self.leaves, 0), len: self.leaves.len(), entries: PhantomData };
+        self.take(0)
+    }
+
+    /// Like [`Self::take_map`], for entries that all have the same [`Rank::subtrie`].
+    pub(crate) fn take_subtrie(&mut self) -> Subtrie<E> {
+        Subtrie(self.take(1))
+    }
+
+    fn take(&mut self, depth: usize) -> Map<E> {
+        let map = Map { root: self.heap.build(&self.leaves, depth), len: self.leaves.len(), entries: PhantomData };
         self.leaves.clear();
         map
     }
 
-    /// Gives `heap` ownership of the nodes of all maps that `take_map` has built. All later edits of these maps must
-    /// use `heap`. Entries that were not put into any map are dropped.
+    /// Hands all that was built to `heap`.
     ///
     /// # Panics
-    /// If `heap` has a different seed, or if `Heap::freeze` has already been called on it.
-    pub(crate) fn finish(mut self, heap: &mut Heap) {
-        self.drop_leaves();
-        heap.absorb(std::mem::replace(&mut self.heap, Heap::new(heap.seed())));
-    }
-
-    fn drop_leaves(&mut self) {
-        for (_, slot) in self.leaves.drain(..) {
-            // SAFETY: `self` owns this live leaf of type `E`. The leaf is not in any map and has not been retired yet.
-            unsafe { self.heap.retire(Node::leaf(slot.as_leaf::<E>())) };
-        }
+    /// If `heap` has a different seed, or has frozen a version.
+    pub(crate) fn finish(self, heap: &mut Heap) {
+        assert!(self.leaves.is_empty(), "entries were added to no map");
+        heap.absorb(self.heap);
     }
 }
 
-impl<E: Entry> Drop for Leaves<E> {
-    fn drop(&mut self) {
-        self.drop_leaves();
+impl<E: Entry> Map<E> {
+    /// The map of these subtries, in the order of their indexes. Their builders must have handed them to `heap`.
+    pub(crate) fn join(subtries: [Subtrie<E>; SUBTRIES], heap: &mut Heap) -> Self {
+        let len = subtries.iter().map(|Subtrie(map)| map.len).sum();
+        let slots = subtries.map(|Subtrie(map)| map.root);
+        let root = if len <= BUCKET_SPLIT {
+            // SAFETY: the subtries are alive and belong to `heap`. They are consumed, so only the result refers to them.
+            unsafe { heap.join(&slots, len) }
+        } else {
+            heap.new_branch(&slots)
+        };
+        Self { root, len, entries: PhantomData }
     }
 }

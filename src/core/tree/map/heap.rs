@@ -54,7 +54,7 @@ const SPARE_BAGS_MAX: usize = 16;
 const SPARE_BAG_NODES_MAX: usize = 4096;
 
 /// The number of the first version that a heap creates.
-const FIRST_VERSION: u64 = 1;
+pub(super) const FIRST_VERSION: u64 = 1;
 
 /// Keeps one version alive. All nodes reachable from its roots stay unchanged until the last clone is dropped.
 ///

@@ -22,7 +22,7 @@
 //!
 //! The `heap` module describes the protocol and why it needs no locks.
 //!
-//! [`Leaves`] builds a large map in bulk when all entries are known in advance.
+//! [`Builder`] builds a large map in bulk when all entries are known in advance.
 //!
 //! Paths and data are also used outside the map, so they live in reference-counted blocks (the `shared` module).
 //!
@@ -55,7 +55,7 @@ use std::ptr::NonNull;
 
 pub(super) use self::spare::{keeping_spares, release_spares};
 pub use ahead::AHEAD_MAX;
-pub(crate) use bulk::Leaves;
+pub(crate) use bulk::{Builder, Loose, Rank, SUBTRIES, Subtrie};
 pub(super) use cache::prefetch_value;
 use fanout::FANOUT;
 pub(crate) use hash::{PrefixHasher, hash_bytes, hash_str};
@@ -63,9 +63,7 @@ pub use heap::HeapStats;
 pub(crate) use heap::{Heap, Pin};
 pub use iter::Cursor;
 pub(crate) use iter::Iter;
-use node::{
-    BUCKET_JOIN, BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag,
-};
+use node::{BUCKET_SPLIT, Branch, Bucket, Child, DEPTH_MAX, Leaf, Node, Slot, digit, digit_of_rank, rank, tag};
 use part::Part;
 use place::Place;
 pub(crate) use portion::NodeId;
@@ -512,7 +510,7 @@ impl Heap {
     /// The children are alive, and their branch is in one of the writer's maps. The caller must replace that branch
     /// with the result.
     unsafe fn join(&mut self, children: &[Slot; FANOUT], weight: usize) -> Slot {
-        let mut leaves = [Slot::EMPTY; BUCKET_JOIN];
+        let mut leaves = [Slot::EMPTY; BUCKET_SPLIT];
         let mut count = 0;
         for &child in children {
             match child.child() {

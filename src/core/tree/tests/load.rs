@@ -85,16 +85,7 @@ fn loading_in_parts_yields_the_same_tree() {
             }
             assert_eq!(made.iter().map(Part::len).sum::<usize>(), paths.len());
             made.into_iter().for_each(|part| loader.insert_part(part).expect("the part's ACLs are known"));
-            // The loader's two tasks may run on two threads and finish in either order, so test both orders.
-            let loaded = loader.finish_load_by(view.zxid(), &|one, other| {
-                if parts == 2 {
-                    one();
-                    other();
-                } else {
-                    other();
-                    one();
-                }
-            });
+            let loaded = loader.finish_load_by(view.zxid(), &|work| (0..parts).for_each(|_| work()));
             let mut loaded = loaded.expect("a tree");
             check(loaded.view());
             check_totals(&loaded);

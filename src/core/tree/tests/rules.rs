@@ -539,7 +539,6 @@ fn types_that_cross_threads_are_send_or_sync() {
     sent::<Part>();
     shared::<Version>();
     shared::<Change>();
-    shared::<Part>();
 }
 
 #[test]

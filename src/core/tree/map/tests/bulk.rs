@@ -27,8 +27,14 @@ fn shuffle<T>(random: &mut Random, items: &mut [T]) {
     }
 }
 
-/// Builds a map with the contents of `model` in bulk. The entries are first collected in `pieces` separate groups, as
-/// parallel loader threads would collect them.
+fn sorted<E: Entry>(entries: impl Iterator<Item = E>, seed: u64) -> Vec<Loose<E>> {
+    let mut entries = Vec::from_iter(entries.map(|entry| Loose::new(entry, seed)));
+    entries.sort_by_key(Loose::rank);
+    entries
+}
+
+/// Builds a map with the contents of `model` in bulk. With several `pieces`, it is joined from its subtries, as by the
+/// threads of a loader.
 fn build<const HASH: u8>(
     heap: &mut Heap,
     count: &Arc<AtomicU64>,
@@ -37,22 +43,31 @@ fn build<const HASH: u8>(
     pieces: usize,
 ) -> Map<Item<HASH>> {
     let seed = heap.seed();
-    let (mut items, mut names) = (Leaves::new(seed), Leaves::new(seed));
-    let mut families: Vec<(&str, Map<Name<HASH>>)> = Vec::new();
-    for piece in order.chunks(order.len().div_ceil(pieces).max(1)) {
-        let mut some_items = Leaves::new(seed);
-        for path in piece {
-            let (value, of_item) = &model[path];
-            some_items.push(item::<HASH>(count, path, *value));
-            of_item.iter().for_each(|&some| names.push(name::<HASH>(count, some)));
-            families.push((path, names.take_map()));
-        }
-        items.append(some_items);
-    }
-    assert_eq!(items.len(), model.len());
-    names.finish(heap);
-    let mut map = items.into_map(heap).unwrap_or_else(|twice| panic!("false duplicate: {}", twice.path));
-    for (path, family) in families {
+    let mut items = sorted(order.iter().map(|path| item::<HASH>(count, path, model[path].0)), seed);
+    let mut builder = Builder::new(seed);
+    let mut map = if pieces == 1 {
+        items.into_iter().for_each(|item| builder.push(item));
+        let map = builder.take_map();
+        builder.finish(heap);
+        map
+    } else {
+        let subtries = std::array::from_fn(|index| {
+            items.extract_if(.., |item| item.rank().subtrie() == index).for_each(|item| builder.push(item));
+            builder.take_subtrie()
+        });
+        builder.finish(heap);
+        Map::join(subtries, heap)
+    };
+    assert_eq!(map.len(), model.len());
+    let mut builder = Builder::new(seed);
+    let family = |path: &String| {
+        let names = sorted(model[path].1.iter().map(|&some| name::<HASH>(count, some)), seed);
+        names.into_iter().for_each(|name| builder.push(name));
+        builder.take_map()
+    };
+    let families = Vec::from_iter(order.iter().map(family));
+    builder.finish(heap);
+    for (path, family) in order.iter().zip(families) {
         map.get_mut(heap, path).expect("the entry exists").names = family;
     }
     map
@@ -150,16 +165,17 @@ fn a_bulk_build_handles_colliding_hashes_and_deep_tries() {
 }
 
 #[test]
-fn a_duplicate_key_is_reported_and_all_entries_are_dropped() {
+fn a_map_with_a_duplicate_key_can_be_cleared() {
     fn twice<const HASH: u8>() {
         let count = Arc::new(AtomicU64::new(0));
         let mut heap = Heap::new(5);
         for at in [0, 1, 50, 99] {
-            let mut leaves = Leaves::<Item<HASH>>::new(5);
-            (0..100).for_each(|number| leaves.push(item(&count, &format!("/{number}"), number)));
-            leaves.push(item(&count, &format!("/{at}"), 7));
-            let twice = leaves.into_map(&mut heap).expect_err("one key is a duplicate");
-            assert_eq!(*twice.path, *format!("/{at}"));
+            let mut builder = Builder::<Item<HASH>>::new(5);
+            let items = (0..100).chain([at]).map(|number| item(&count, &format!("/{number}"), number));
+            sorted(items, 5).into_iter().for_each(|item| builder.push(item));
+            let mut map = builder.take_map();
+            builder.finish(&mut heap);
+            map.clear(&mut heap);
         }
         assert_eq!(count.load(Ordering::Relaxed), 0, "entries that were never dropped");
         assert_eq!(heap.stats(), HeapStats::default());
@@ -172,20 +188,10 @@ fn a_duplicate_key_is_reported_and_all_entries_are_dropped() {
 #[test]
 fn entries_not_added_to_a_map_are_dropped() {
     let count = Arc::new(AtomicU64::new(0));
-    let mut heap = Heap::new(5);
-    let mut leaves = Leaves::<Name<GOOD>>::new(5);
-    (0..100).for_each(|number| leaves.push(name(&count, number)));
-    drop(leaves);
+    let names = sorted((0..100).map(|number| name::<GOOD>(&count, number)), 5);
+    assert_eq!(count.load(Ordering::Relaxed), 100);
+    drop(names);
     assert_eq!(count.load(Ordering::Relaxed), 0);
-    let mut leaves = Leaves::<Name<GOOD>>::new(5);
-    (0..40).for_each(|number| leaves.push(name(&count, number)));
-    let mut map = leaves.take_map();
-    (40..100).for_each(|number| leaves.push(name(&count, number)));
-    leaves.finish(&mut heap);
-    assert_eq!((map.len(), count.load(Ordering::Relaxed)), (40, 40));
-    assert!((0..100).all(|number| map.get(5, &number).is_some() == (number < 40)));
-    map.clear(&mut heap);
-    assert_eq!((count.load(Ordering::Relaxed), heap.stats()), (0, HeapStats::default()));
 }
 
 #[test]
@@ -193,5 +199,5 @@ fn entries_not_added_to_a_map_are_dropped() {
 fn a_map_is_built_before_the_first_version_is_frozen() {
     let mut heap = Heap::new(5);
     heap.freeze();
-    let _ = Leaves::<Name<GOOD>>::new(5).into_map(&mut heap);
+    Builder::<Name<GOOD>>::new(5).finish(&mut heap);
 }
