@@ -1150,6 +1150,7 @@ impl World {
                     self.disk_failed(server, &error);
                     return false;
                 }
+                Report::AtDiskLimit => {}
                 // The scrub is off, but a snapshot is read back before older ones are given up.
                 Report::Files(_) | Report::SnapshotNeeded | Report::Scrub(_) => {
                     assert!(self.servers[server].rot.is_rotten(), "{report:?}, although nothing has changed the files");

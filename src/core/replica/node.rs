@@ -94,6 +94,7 @@ impl Replica {
             Event::Shard(batch) => self.handle_shard(batch),
             Event::Log(Report::SnapshotDone(done)) => self.common.handle_snapshot_ended(Some(done)),
             Event::Log(Report::SnapshotFailed { .. }) => self.common.handle_snapshot_ended(None),
+            Event::Log(Report::AtDiskLimit) => self.common.snapshots_mut().note_disk_limit(now.instant),
             Event::Log(Report::SnapshotNeeded) => self.offer_snapshot(now),
             Event::Tick => self.tick(),
             Event::Stop => {

@@ -9,7 +9,13 @@
 //! Suppose that the tree is small, but clients keep overwriting 1 MB values. With Apache's default limit of 4 GiB,
 //! startup would replay gigabytes of log to rebuild that small tree.
 //!
-//! It is lower still if the volume has little room ([`Room::interval`](crate::storage::engine::Room::interval)), because only snapshots let a purge free the log.
+//! The time decides too. After a [`REST`] without a snapshot, fewer transactions are enough, so that a start has little to
+//! replay. While the disk limits the writes, a snapshot would take their bandwidth, so only the configured limit on bytes
+//! counts.
+//!
+//! The limit is always lower if the volume has little room ([`Room::interval`](crate::storage::engine::Room::interval)), because only snapshots let a purge free the log.
+
+use std::time::Duration;
 
 use crate::random::Random;
 use crate::storage::snapshot::Growth;
@@ -23,6 +29,8 @@ const TXNS_PER_ZNODE: u64 = 2;
 const QUICK_REPLAY_TXNS: u64 = 2_000_000;
 /// With one transaction for this many znodes, replaying takes at most about as long as loading the snapshot.
 const ZNODES_PER_TXN: u64 = 4;
+/// After this long without a snapshot, that many transactions are worth the next one.
+const REST: Duration = Duration::from_mins(1);
 /// Saving or loading this many bytes of paths and data takes about as long as one more znode.
 const SMALL_ZNODE_LEN: u64 = 512;
 /// The limit for log growth between two snapshots, as a multiple of a snapshot's size. Snapshots then add
@@ -77,6 +85,15 @@ pub(super) fn growth_max(weight: u64, tree_bytes: u64, free_bytes: u64) -> Growt
     }
 }
 
+/// What the server has been doing lately.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Lately {
+    /// The disk has limited its writes.
+    AtDiskLimit,
+    /// It has written no snapshot for this long.
+    Rested(Duration),
+}
+
 /// Decides when a snapshot is due, based on the number of transactions and bytes logged since the last snapshot.
 #[derive(Debug)]
 pub(super) struct SnapshotTrigger {
@@ -108,11 +125,17 @@ impl SnapshotTrigger {
     }
 
     /// Whether a snapshot is due for a tree of this [`weight`] and [`estimated_len`]. `room_bytes` is the interval that the volume allows.
-    pub(super) fn is_due(&self, weight: u64, snapshot_len: u64, room_bytes: u64) -> bool {
-        let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(txns_for(weight)));
-        let bytes_max = match self.bytes_max {
-            0 => u64::MAX,
-            configured => configured.min((snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
+    pub(super) fn is_due(&self, weight: u64, snapshot_len: u64, room_bytes: u64, lately: Lately) -> bool {
+        let rest = Duration::from_millis(self.threshold(REST.as_millis() as u64));
+        let worthwhile = match lately {
+            Lately::Rested(time) if time > rest => weight / ZNODES_PER_TXN,
+            Lately::Rested(_) | Lately::AtDiskLimit => txns_for(weight),
+        };
+        let txns_max = self.txns_max.unwrap_or_else(|| TXNS_MIN.max(worthwhile));
+        let bytes_max = match (self.bytes_max, lately) {
+            (0, _) => u64::MAX,
+            (configured, Lately::AtDiskLimit) => configured,
+            (configured, Lately::Rested(_)) => configured.min((snapshot_len * LOG_PER_SNAPSHOT).max(LOG_BYTES_MIN)),
         };
         self.is_fired
             || room_bytes == 0
@@ -143,20 +166,25 @@ impl SnapshotTrigger {
 mod tests {
     use super::*;
 
+    const BUSY: Lately = Lately::Rested(Duration::ZERO);
+
     #[test]
     fn fires_between_half_the_limit_and_the_full_limit() {
         for seed in 0..100 {
             let mut trigger = SnapshotTrigger::new(Some(1000), 0, seed);
             trigger.logged(499, 1 << 40);
-            assert!(!trigger.is_due(1 << 30, 0, u64::MAX), "never before half, and bytes do not count without a limit");
+            assert!(
+                !trigger.is_due(1 << 30, 0, u64::MAX, BUSY),
+                "never before half, and bytes do not count without a limit"
+            );
             trigger.logged(502, 0);
-            assert!(trigger.is_due(1 << 30, 0, u64::MAX), "always due at the full limit");
+            assert!(trigger.is_due(1 << 30, 0, u64::MAX, BUSY), "always due at the full limit");
             trigger.reset();
-            assert!(!trigger.is_due(1 << 30, 0, u64::MAX));
+            assert!(!trigger.is_due(1 << 30, 0, u64::MAX, BUSY));
         }
         let mut trigger = SnapshotTrigger::new(Some(1000), 4096, 7);
         trigger.logged(1, 4097);
-        assert!(trigger.is_due(1 << 30, 0, u64::MAX), "bytes count where there is a limit");
+        assert!(trigger.is_due(1 << 30, 0, u64::MAX, BUSY), "bytes count where there is a limit");
     }
 
     #[test]
@@ -165,11 +193,34 @@ mod tests {
             for (znodes, limit) in [(0, 100_000), (50_000, 100_000), (1_000_000, 2_000_000), (10_000_000, 2_500_000)] {
                 let mut trigger = SnapshotTrigger::new(None, 0, seed);
                 trigger.logged(limit / 2, 0);
-                assert!(!trigger.is_due(znodes, 0, u64::MAX));
+                assert!(!trigger.is_due(znodes, 0, u64::MAX, BUSY));
                 trigger.logged(limit / 2, 0);
-                assert!(trigger.is_due(znodes, 0, u64::MAX));
+                assert!(trigger.is_due(znodes, 0, u64::MAX, BUSY));
             }
         }
+    }
+
+    #[test]
+    fn after_a_rest_a_quarter_of_the_znodes_is_enough_unless_snap_count_is_set() {
+        for (seed, snap_count) in (0..100).zip([None, Some(2_000_000)].into_iter().cycle()) {
+            let mut trigger = SnapshotTrigger::new(snap_count, 0, seed);
+            let is_due = |trigger: &SnapshotTrigger, lately| trigger.is_due(1_000_000, 0, u64::MAX, lately);
+            trigger.logged(125_000, 0);
+            assert!(!is_due(&trigger, Lately::Rested(Duration::MAX)));
+            trigger.logged(125_000, 0);
+            assert_eq!(is_due(&trigger, Lately::Rested(REST)), snap_count.is_none());
+            assert!(!is_due(&trigger, Lately::Rested(REST / 2)) && !is_due(&trigger, Lately::AtDiskLimit));
+        }
+    }
+
+    #[test]
+    fn at_the_disks_limit_only_the_configured_bytes_and_the_room_count() {
+        let mut trigger = SnapshotTrigger::new(None, 4 << 30, 7);
+        trigger.logged(1, 2 << 30);
+        assert!(trigger.is_due(0, 0, u64::MAX, BUSY) && !trigger.is_due(0, 0, u64::MAX, Lately::AtDiskLimit));
+        assert!(trigger.is_due(0, 0, 1 << 30, Lately::AtDiskLimit));
+        trigger.logged(1, 2 << 30);
+        assert!(trigger.is_due(0, 0, u64::MAX, Lately::AtDiskLimit));
     }
 
     #[test]
@@ -190,7 +241,7 @@ mod tests {
             trigger.reset();
             (1..).find(|_| {
                 trigger.logged(1, 1 << 20);
-                trigger.is_due(1 << 30, snapshot_len, u64::MAX)
+                trigger.is_due(1 << 30, snapshot_len, u64::MAX, BUSY)
             })
         };
         assert!((128..=257).contains(&grows_to(0).expect("MiB")), "a small tree");

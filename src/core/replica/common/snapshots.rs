@@ -3,10 +3,12 @@
 //!
 //! The snapshot is written once that batch is committed and durable in the local log. Only one snapshot runs at a time.
 
-use super::snapshot_trigger::{SnapshotTrigger, estimated_len, growth_max, weight};
+use super::snapshot_trigger::{Lately, SnapshotTrigger, estimated_len, growth_max, weight};
 use crate::ids::{SessionId, Zxid};
 use crate::replica::event::Options;
+use crate::storage::engine::DISK_LIMIT_HOLDS;
 use crate::storage::image::ImageSource;
+use crate::time::Instant;
 use crate::tree::{Version, View};
 
 /// Sessions with their timeouts, in the form that a snapshot stores.
@@ -15,6 +17,10 @@ pub(super) type SessionList = Vec<(SessionId, i32)>;
 /// Decides when to write a snapshot, and tracks it until it is written.
 pub(crate) struct Snapshots {
     trigger: SnapshotTrigger,
+    /// When the log last reported that the disk limits the writes.
+    disk_limit_at: Option<Instant>,
+    /// The first time after the start, or after the last snapshot, at which the trigger was asked.
+    resting_since: Option<Instant>,
     /// The zxid of the snapshot in progress. It is set as soon as the replica decides to take a snapshot after some
     /// batch. It is cleared when the storage has written the snapshot, or when the snapshot is canceled.
     running: Option<Zxid>,
@@ -40,6 +46,8 @@ impl Snapshots {
         let trigger = SnapshotTrigger::new(options.snapshot_txns_max, options.snapshot_bytes_max, options.seed);
         Self {
             trigger,
+            disk_limit_at: None,
+            resting_since: None,
             running: None,
             waiting: None,
             newest: Zxid::ZERO,
@@ -56,16 +64,27 @@ impl Snapshots {
         self.trigger.logged(records, bytes);
     }
 
-    pub(super) fn is_due_for(&self, view: &View) -> bool {
-        !self.is_running() && self.trigger.is_due(weight(view), estimated_len(view, 0), self.interval)
+    pub(crate) const fn note_disk_limit(&mut self, now: Instant) {
+        self.disk_limit_at = Some(now);
+    }
+
+    pub(super) fn is_due_for(&mut self, view: &View, now: Instant) -> bool {
+        if self.is_running() {
+            return false;
+        }
+        let rested = now.since(*self.resting_since.get_or_insert(now));
+        let is_at_limit = self.disk_limit_at.is_some_and(|at| now.since(at) < DISK_LIMIT_HOLDS);
+        let lately = if is_at_limit { Lately::AtDiskLimit } else { Lately::Rested(rested) };
+        self.trigger.is_due(weight(view), estimated_len(view, 0), self.interval, lately)
     }
 
     /// If a snapshot is due, marks it as running and returns true. The caller must then write or cancel that snapshot
     /// later.
-    pub(super) fn claim_if_due(&mut self, view: &View) -> bool {
-        let is_due = self.is_due_for(view);
+    pub(super) fn claim_if_due(&mut self, view: &View, now: Instant) -> bool {
+        let is_due = self.is_due_for(view, now);
         if is_due {
             self.running = Some(view.zxid());
+            self.resting_since = None;
             self.trigger.reset();
         }
         is_due
@@ -179,6 +198,6 @@ impl Snapshots {
     }
 
     pub(crate) fn is_due(&self) -> bool {
-        self.trigger.is_due(0, 0, u64::MAX)
+        self.trigger.is_due(0, 0, u64::MAX, Lately::Rested(std::time::Duration::ZERO))
     }
 }

@@ -399,7 +399,8 @@ impl Common {
         // Take the snapshot only if the batch has the newest tree version. The snapshot includes the current session
         // list, so its tree must be current too.
         let view = self.pipeline.view();
-        let is_snapshot = submit_batch.accepts_writes && newest == view.zxid() && self.snapshots.claim_if_due(view);
+        let is_snapshot =
+            submit_batch.accepts_writes && newest == view.zxid() && self.snapshots.claim_if_due(view, self.now.instant);
         let sessions = is_snapshot.then(|| self.pipeline.sessions().iter().collect());
         self.queue.push(self.now.instant, batch, submit_batch.awaits_configuration, sessions);
     }
@@ -510,7 +511,7 @@ impl Common {
 
     /// Begins a snapshot that is due without waiting for the next write, which may itself wait for the space.
     pub(crate) fn snapshot_if_due(&mut self) {
-        if self.snapshots.is_due_for(self.pipeline.view()) {
+        if self.snapshots.is_due_for(self.pipeline.view(), self.now.instant) {
             self.snapshot_now();
         }
     }

@@ -64,7 +64,7 @@ fn handle_report(role: &mut Role, cx: &mut Context<'_>, report: &Report) -> Step
         Report::Installed { zxid } => handle_installed(role, cx, zxid),
         Report::InstallFailed { zxid, .. } => handle_install_failed(role, cx, zxid),
         // `Replica` handles snapshot reports itself, because they are the same for standalone servers and members.
-        Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded => {}
+        Report::SnapshotDone(_) | Report::SnapshotFailed { .. } | Report::SnapshotNeeded | Report::AtDiskLimit => {}
         // These reports need no action from a member (see this function's doc comment).
         Report::Purged { .. } | Report::GivingUp { .. } | Report::Scrub(_) | Report::Failed(_) | Report::Closed => {}
     }

@@ -215,7 +215,11 @@ impl LogCore {
             // This write included the segment header. If `force_sync` is on, the header is now durable.
             segment.opened = self.options.force_sync;
         }
-        self.compressing.record_write(append.after.offset - append.offset, took);
+        let len = append.after.offset - append.offset;
+        self.compressing.record_write(len, took);
+        if self.activity.now().is_some_and(|now| self.disk_limit.count_frame(now, len, took)) {
+            self.reports.push_back(Report::AtDiskLimit);
+        }
         self.frames.durable = append.after;
         if self.options.force_sync {
             self.frames.synced = self.frames.durable;

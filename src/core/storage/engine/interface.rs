@@ -248,6 +248,8 @@ pub enum Report {
         /// How long the disk took to write the frame whose last record is `through`.
         took: Took,
     },
+    /// The disk's bandwidth has limited the appends lately. That holds for [`DISK_LIMIT_HOLDS`](super::DISK_LIMIT_HOLDS).
+    AtDiskLimit,
     /// Tells the caller how much log space it may use, and when to take a snapshot.
     Room(Room),
     /// The answer to [`Command::Measure`].

@@ -41,6 +41,7 @@ mod background;
 mod compressing;
 mod controls;
 mod dates;
+mod disk_limit;
 mod frames;
 mod guard;
 mod install;
@@ -74,6 +75,8 @@ use self::activity::Activity;
 use self::background::BackgroundSlot;
 use self::compressing::Compressing;
 use self::controls::{Control, Controls};
+pub use self::disk_limit::DISK_LIMIT_HOLDS;
+use self::disk_limit::DiskLimit;
 use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
@@ -131,6 +134,7 @@ pub struct LogCore {
     scrub: Scrub,
 
     activity: Activity,
+    disk_limit: DiskLimit,
     reports: VecDeque<Report>,
 }
 

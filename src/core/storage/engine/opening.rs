@@ -7,6 +7,7 @@ use super::activity::Activity;
 use super::background::BackgroundSlot;
 use super::compressing::Compressing;
 use super::controls::Controls;
+use super::disk_limit::DiskLimit;
 use super::frames::Frames;
 use super::guard::{FileKind, Guard};
 use super::interface::Options;
@@ -66,6 +67,7 @@ impl LogCore {
             is_unloaded: false,
             frames: Frames::after(end),
             compressing: Compressing::default(),
+            disk_limit: DiskLimit::default(),
             segments: Segments::new(current, next, tail.segments, lens, tail.savings),
             space: LogSpace::new(),
             gauge: RoomGauge::new(),

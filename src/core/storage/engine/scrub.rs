@@ -44,6 +44,8 @@ const SLICE_LEN: usize = 64 << 10;
 /// The bytes that the scrub reads per second while clients write, and while they do not.
 const BUSY_RATE: u64 = 2 << 20;
 const IDLE_RATE: u64 = 64 << 20;
+/// While the disk limits the writes, the scrub reads one slice in this time.
+const SLICE_EVERY_AT_LIMIT: Duration = Duration::from_secs(1);
 
 pub(super) struct Scrub {
     /// `None` until the first tick with a time.
@@ -211,9 +213,13 @@ impl LogCore {
         let first = || Schedule { ticked_at: now, pass_at: now + interval.min(FIRST_PASS_AFTER), recent_at };
         let schedule = self.scrub.schedule.get_or_insert_with(first);
         schedule.recent_at = schedule.recent_at.min(now + interval.min(RECENT_PAUSE_MAX));
+        let is_resting = self.disk_limit.is_reached(now) && self.scrub.touched.is_empty();
+        if is_resting && now.since(schedule.ticked_at) < SLICE_EVERY_AT_LIMIT {
+            return;
+        }
         let elapsed = now.since(mem::replace(&mut schedule.ticked_at, now)).min(Duration::from_secs(1));
         let rate = if self.activity.is_idle(now) { IDLE_RATE } else { BUSY_RATE };
-        self.scrub.budget = rate * elapsed.as_micros() as u64 / 1_000_000;
+        self.scrub.budget = if is_resting { SLICE_LEN as u64 } else { rate * elapsed.as_micros() as u64 / 1_000_000 };
         if now >= schedule.pass_at && self.scrub.pass.is_none() {
             let snapshots = self.snapshots.on_disk.iter().rev().map(|&zxid| FileKind::Snapshot(zxid));
             let segments = self.segments.in_use.iter().rev().map(|&(sequence, _)| FileKind::Segment(sequence));
