@@ -42,6 +42,8 @@ pub(crate) struct Log {
     snapshots_done: usize,
     oldest: u64,
     payload: Vec<u8>,
+    /// As in a server, a batch begins with space for as much as the one before.
+    builder: BatchBuilder,
 }
 
 impl Log {
@@ -64,6 +66,7 @@ impl Log {
             snapshots_done: 0,
             oldest: 1,
             payload: Random::new(1).bytes(1 << 20),
+            builder: BatchBuilder::new(),
         }
     }
 
@@ -81,7 +84,7 @@ impl Log {
     /// end.
     pub(crate) fn batch_of_frame(&mut self, frame_len: usize) -> Batch {
         let records_len = records_len_of(frame_len);
-        let mut builder = BatchBuilder::new();
+        let mut builder = std::mem::take(&mut self.builder);
         let mut rest = records_len;
         while rest > 0 {
             let whole = RECORD_HEADER_LEN + PAYLOAD_LEN;
@@ -90,16 +93,18 @@ impl Log {
             builder.push(self.zxid, self.next_payload(len - RECORD_HEADER_LEN));
             rest -= len;
         }
+        self.builder = builder.successor();
         builder.finish().expect("at least one record")
     }
 
     /// A batch of `records` records of [`PAYLOAD_LEN`] bytes.
     pub(crate) fn batch_of_records(&mut self, records: usize) -> Batch {
-        let mut builder = BatchBuilder::new();
+        let mut builder = std::mem::take(&mut self.builder);
         for _ in 0..records {
             self.zxid = Zxid(self.zxid.0 + 1);
             builder.push(self.zxid, self.next_payload(PAYLOAD_LEN));
         }
+        self.builder = builder.successor();
         builder.finish().expect("at least one record")
     }
 
