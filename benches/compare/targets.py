@@ -37,12 +37,13 @@ from benches.compare.topics import (
     operations,
     scaling,
     sessions,
+    storage,
     writes,
 )
 from tests.system.lib.servers import check_no_deaths
 
 TOPICS = (
-    *(operations, cores, writes, large_trees, backup, damage, sessions, scaling, backends),
+    *(operations, cores, writes, storage, large_trees, backup, damage, sessions, scaling, backends),
     *(floods, failover, distance, matrix, applications),
 )
 MEASUREMENTS = {each.__name__.replace("_", "-"): each for topic in TOPICS for each in topic.MEASUREMENTS}
@@ -68,8 +69,8 @@ def parse():
     parser.add_argument("names", nargs="*", default=list(MEASUREMENTS), metavar="NAME", help="default: all")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument("--no-set-up", action="store_true", help="skip the packages and the server's build. ZOO_SERVER may name a binary")
-    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build for `operations` or `cores`")
-    parser.add_argument("--rows", default="", metavar="PATTERN", help="a regular expression for the rows of `operations` or `cores`")
+    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build, for the measurements that compare builds")
+    parser.add_argument("--rows", default="", metavar="PATTERN", help="a regular expression for the rows of the larger tables")
     parser.add_argument("--readme", action="store_true", help=f"measure nothing, but write the last `operations` to {operations.PAGE}")
     options = parser.parse_args()
     if unknown := [name for name in options.names if name not in MEASUREMENTS]:

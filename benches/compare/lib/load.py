@@ -94,7 +94,7 @@ class Load:
             if running.process.poll() is None:
                 running.stop()
 
-    def prepare(self, hosts, *, keys, data=100):
+    def prepare(self, hosts, *, keys, data=100, value_kind="opaque"):
         """Makes the znodes, and leaves them there for runs with `reuse`."""
         # Pipeline many creates. The exact number does not matter here.
         command = [
@@ -109,6 +109,8 @@ class Load:
             str(keys),
             "--data",
             str(data),
+            "--value-kind",
+            value_kind,
             "--connections",
             "8",
             "--outstanding",
