@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use zoo_core::ids::{Epoch, SessionId, Zxid};
 use zoo_core::random::Random;
+use zoo_core::storage::apache::Limits;
 use zoo_core::storage::disk::Disk;
 use zoo_core::storage::engine::{Command, LogCore, Options, Report};
 use zoo_core::storage::epochs::{EpochChange, Epochs};
@@ -18,10 +19,12 @@ use zoo_core::storage::image::ImageSource;
 use zoo_core::storage::log::BatchBuilder;
 use zoo_core::storage::recovery::{self, Recovered};
 use zoo_core::storage::sim_disk::SimDisk;
+use zoo_core::storage::transfer::{StateReader, StateWriter};
 use zoo_core::time::WallTime;
 use zoo_core::tree::{self, Tree};
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::quorum::SnapFormat;
 use zoo_core::wire::txn::{CreateKind, CreateTxn, Txn, TxnDigest, TxnHeader, TxnRecord};
 
 /// The number of random disk images that are tested for each power cut.
@@ -279,6 +282,20 @@ impl Member {
         self.settle();
     }
 
+    /// Writes the frames of the leader's snapshot while they arrive.
+    fn stage(&mut self, tree: &mut Tree, log_id: u64) {
+        let zxid = tree.view().zxid();
+        let sessions = vec![(SessionId(9), 5000)];
+        let stream = StateWriter::new(SnapFormat::Frames, zxid, tree.create_version(), sessions, None).into_bytes();
+        let mut reader =
+            StateReader::new(SnapFormat::Frames, zxid, log_id, tree::Options::default(), Limits::default());
+        let mut stage = |part| {
+            self.handle(Command::Stage(part));
+            self.work(1);
+        };
+        reader.push(&stream, &mut stage).expect("a valid snapshot");
+    }
+
     /// Installs the tree of a leader that is at `zxid`.
     fn install(&mut self, zxid: Zxid, znodes: u32, log_id: u64) {
         if self.failed {
@@ -292,6 +309,10 @@ impl Member {
         self.promise.histories.push((History { base: zxid, base_digest, records: Vec::new() }, zxid));
         let source = Box::new(ImageSource::new(tree.create_version(), vec![(SessionId(9), 5000)]));
         self.drop_tree();
+        // The larger trees come from one of our leaders, and the others from Apache.
+        if znodes >= 20 {
+            self.stage(&mut tree, log_id);
+        }
         self.tree = tree;
         self.handle(Command::Install { source, log_id });
         self.settle();

@@ -4,14 +4,11 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use zoo_core::ids::{Epoch, ServerId, SessionId, Zxid};
-use zoo_core::pipeline::CONFIG_PATH;
-use zoo_core::quorum::{ChangeRules, Membership};
+use zoo_core::ids::{Epoch, ServerId, Zxid};
+use zoo_core::quorum::ChangeRules;
 use zoo_core::replica::EnsembleOptions;
 use zoo_core::replica::event::{DialId, Event, LinkId};
-use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::log::read_between;
-use zoo_core::tree::Version;
 use zoo_core::wire::election::Notification;
 use zoo_core::wire::quorum::put_committed;
 use zoo_core::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
@@ -275,22 +272,6 @@ impl World {
         if let Some(learner) = stream.filter(|stream| stream.is_open[0]).map(|stream| stream.machines[0]) {
             self.ledger.disk_states[learner].sent = self.ledger.disk_states[server].records.clone();
         }
-    }
-
-    /// A snapshot in the format that a learner reads.
-    pub fn snapshot_stream(
-        &self,
-        version: &Version,
-        sessions: Vec<(SessionId, i32)>,
-        configuration: Option<&Membership>,
-    ) -> Vec<u8> {
-        let mut writer = SnapWriter::new(version.clone(), sessions);
-        if let Some(configuration) = configuration {
-            writer = writer.replacing(CONFIG_PATH, configuration.to_text().into_bytes());
-        }
-        let mut bytes = Vec::new();
-        while writer.fill(&mut bytes, usize::MAX) {}
-        bytes
     }
 
     pub fn close_link(&mut self, server: usize, link: LinkId) {

@@ -770,10 +770,9 @@ impl World {
             Action::Notify { to, bytes } => self.notify(server, to, bytes),
             Action::Listen(is_listening) => self.listen(server, is_listening),
             Action::ToLink(link, bytes) => self.send_to_link(server, link, bytes.into()),
-            Action::SnapshotToLink { link, version, sessions, configuration } => {
+            Action::SnapshotToLink(link, state) => {
                 self.lineage_to_link(server, link);
-                let bytes = self.snapshot_stream(&version, sessions, configuration.as_deref());
-                self.send_to_link(server, link, bytes);
+                self.send_to_link(server, link, state.into_bytes());
             }
             Action::LogToLink { link, after, through } => self.log_to_link(server, link, after, through),
             Action::ReportWhenSent(link) => self.report_when_sent(server, link),
@@ -859,6 +858,7 @@ impl World {
             }
             Command::Snapshot(_)
             | Command::EmergencySnapshot(_)
+            | Command::Stage(_)
             | Command::Unload
             | Command::Estimate(_)
             | Command::Hold(_)

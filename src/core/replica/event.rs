@@ -15,11 +15,12 @@ use bytes::Bytes;
 
 use super::message::{ShardBatch, ToShard};
 use crate::ids::{ServerId, SessionId, Zxid};
-use crate::quorum::{Configurations, Membership};
+use crate::quorum::Configurations;
 use crate::storage::engine::{Command, Report};
 use crate::storage::recovery::Recovered;
+use crate::storage::transfer::StateWriter;
 use crate::time::{Instant, WallTime};
-use crate::tree::{Tree, Version};
+use crate::tree::Tree;
 pub use crate::zab::{LearnerRank, LinkId};
 
 /// Replica settings, filled in by `config`.
@@ -154,20 +155,8 @@ pub enum Action {
     Listen(bool),
     /// Send to a learner.
     ToLink(LinkId, Bytes),
-    /// Send a snapshot to a learner, in Apache's format. The snapshot must keep its place in the order of the messages
-    /// on this link.
-    SnapshotToLink {
-        /// The link to the learner that receives the snapshot.
-        link: LinkId,
-        /// The tree.
-        version: Version,
-        /// Sessions and their timeouts in milliseconds.
-        sessions: Vec<(SessionId, i32)>,
-        /// If set, the learner receives this configuration in place of the tree's data for
-        /// [`CONFIG_PATH`](crate::pipeline::CONFIG_PATH). This is needed when the snapshot includes a `reconfig`
-        /// transaction, but the new configuration is not active yet.
-        configuration: Option<Arc<Membership>>,
-    },
+    /// Send a snapshot to a learner. It must keep its place in the order of the messages on this link.
+    SnapshotToLink(LinkId, StateWriter),
     /// Send a learner the log records in the range (`after`, `through`]. Keep them in order with the other data sent on
     /// this link. Encode each record with [`put_committed`](crate::wire::quorum::put_committed). The records are
     /// durable. If they cannot be read, close the connection and report [`Event::LinkClosed`].

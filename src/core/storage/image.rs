@@ -38,14 +38,24 @@ pub struct ImageSource {
     is_foreign: bool,
     is_fuzzy: bool,
     growth_max: Growth,
+    replaced: Option<Replaced>,
 }
+
+/// The path of a znode, and the data to write in place of its own.
+pub type Replaced = (&'static str, Vec<u8>);
 
 impl ImageSource {
     /// Creates the source for a snapshot of `version`. `sessions` must list the sessions that existed at that version's
     /// zxid, each with its timeout.
     pub fn new(version: Version, sessions: Vec<(SessionId, i32)>) -> Self {
         let records = Box::new(|| Records::new(version, sessions));
-        Self { records: LazyCell::new(records), is_foreign: false, is_fuzzy: false, growth_max: Growth::FREE }
+        let records: LazyCell<_, Box<dyn FnOnce() -> Records + Send>> = LazyCell::new(records);
+        Self { records, is_foreign: false, is_fuzzy: false, growth_max: Growth::FREE, replaced: None }
+    }
+
+    /// Gives one znode other data. The digest must not cover that znode.
+    pub fn replacing(self, replaced: Option<Replaced>) -> Self {
+        Self { replaced, ..self }
     }
 
     /// Sets [`SnapshotSource::growth_max`].
@@ -78,7 +88,7 @@ impl SnapshotSource for ImageSource {
     }
 
     fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {
-        self.records.fill(out, budget)
+        self.records.fill(out, budget, self.replaced.as_ref())
     }
 }
 
@@ -109,7 +119,7 @@ impl Records {
         Self { walk, info, sessions: sessions.into_iter(), lists: lists.into_iter(), scratch: Vec::new() }
     }
 
-    fn fill(&mut self, out: &mut Vec<u8>, budget: usize) -> u32 {
+    fn fill(&mut self, out: &mut Vec<u8>, budget: usize, replaced: Option<&Replaced>) -> u32 {
         let mut count = 0;
         while out.len() < budget
             && let Some((session, timeout_ms)) = self.sessions.next()
@@ -136,7 +146,8 @@ impl Records {
             return count;
         }
         self.walk.visit(|znode| {
-            encode_znode(out, znode);
+            let own = replaced.filter(|(path, _)| *path == &**znode.path());
+            encode_znode(out, znode, own.map_or_else(|| znode.data(), |(_, data)| Some(data)));
             count += 1;
             out.len() < budget
         });
@@ -150,11 +161,11 @@ fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-fn encode_znode(out: &mut Vec<u8>, znode: &Znode) {
+fn encode_znode(out: &mut Vec<u8>, znode: &Znode, data: Option<&[u8]>) {
     let stat = znode.persisted();
     out.push(ZNODE);
     put_bytes(out, znode.path().as_bytes());
-    match znode.data() {
+    match data {
         Some(data) => put_bytes(out, data),
         None => out.extend_from_slice(&NULL_LEN.to_be_bytes()),
     }

@@ -20,7 +20,8 @@
 //! | [`engine`] | the only writer while a server runs: a state machine for appends, segments, snapshots and purging |
 //! | [`retention`] | which old snapshots and segments may be purged |
 //! | [`durable_tree`] | log core, tree and recovery combined on one thread |
-//! | [`apache`] | Apache's formats: the snapshot that a leader sends to a learner, import and export |
+//! | [`transfer`] | the snapshot that a leader sends to a learner |
+//! | [`apache`] | Apache's formats, for its members, import and export |
 //! | [`archive`] | backups: snapshots and committed transactions in a directory or an object store |
 //! | [`timeline`] | validates a state and installs it as a new timeline, for restores and `recover` |
 //! | [`validate`] | the check that imports, restores and `backup verify` share |
@@ -52,6 +53,7 @@ pub mod sim_disk;
 pub mod snapshot;
 pub mod startup;
 pub mod timeline;
+pub mod transfer;
 mod unrepaired;
 pub mod validate;
 

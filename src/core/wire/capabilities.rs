@@ -36,6 +36,9 @@ impl Capabilities {
     /// The server knows the packets UNLISTED and TERMS, and its greeting has its [`Timing`](super::timing::Timing).
     pub const TERMS: Self = Self(1 << 8);
 
+    /// As a learner, the server reads [`SnapFormat::Frames`](super::quorum::SnapFormat::Frames).
+    pub const SNAP_FRAMES: Self = Self(1 << 9);
+
     /// The capabilities of this server.
     pub const fn own(key: KeyUse) -> Self {
         let key = match key {
@@ -43,7 +46,7 @@ impl Capabilities {
             KeyUse::Unused => Self::SESSION_KEY.0,
             KeyUse::InUse => Self::SESSION_KEY.0 | Self::SESSION_KEY_IN_USE.0,
         };
-        Self(Self::OURS.0 | Self::END_SESSION.0 | Self::TERMS.0 | key)
+        Self(Self::OURS.0 | Self::END_SESSION.0 | Self::TERMS.0 | Self::SNAP_FRAMES.0 | key)
     }
 
     /// Whether the server is one of ours, and not Apache's. Each of our servers has these features:
@@ -102,9 +105,9 @@ mod tests {
     #[test]
     fn the_flags_keep_their_places() {
         for (key, word) in [
-            (KeyUse::Unable, b"zooc\0\0\x01\xa7"),
-            (KeyUse::Unused, b"zooc\0\0\x01\xaf"),
-            (KeyUse::InUse, b"zooc\0\0\x01\xbf"),
+            (KeyUse::Unable, b"zooc\0\0\x03\xa7"),
+            (KeyUse::Unused, b"zooc\0\0\x03\xaf"),
+            (KeyUse::InUse, b"zooc\0\0\x03\xbf"),
         ] {
             let mut out = Vec::new();
             Capabilities::own(key).encode(&mut out);

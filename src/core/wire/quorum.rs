@@ -138,6 +138,36 @@ impl fmt::Debug for PacketType {
     }
 }
 
+/// The format of the snapshot that follows a SNAP packet. The packet's data names it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SnapFormat {
+    /// Apache's snapshot body and its signature.
+    Apache,
+    /// The frames of a snapshot file of version 2, for a learner with [`Capabilities::SNAP_FRAMES`].
+    Frames,
+}
+
+impl SnapFormat {
+    const FRAMES: &[u8] = &[2];
+
+    /// The packet that announces a snapshot at `zxid`.
+    pub const fn packet(self, zxid: Zxid) -> QuorumPacket {
+        match self {
+            Self::Apache => QuorumPacket::new(PacketType::SNAP, zxid),
+            Self::Frames => QuorumPacket::with_data(PacketType::SNAP, zxid, Bytes::from_static(Self::FRAMES)),
+        }
+    }
+
+    /// The format that a SNAP packet announces, if it is a known one.
+    pub fn of(packet: &QuorumPacket) -> Option<Self> {
+        match packet.data.as_deref() {
+            None | Some([]) => Some(Self::Apache),
+            Some(Self::FRAMES) => Some(Self::Frames),
+            Some(_) => None,
+        }
+    }
+}
+
 /// A message between a leader and a learner.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct QuorumPacket {
@@ -962,7 +992,7 @@ mod tests {
     fn leader_info_of_apache_and_ours() {
         let info = LeaderInfo::new(Capabilities::own(KeyUse::Unused), vec![5]);
         let ours = info.to_bytes();
-        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\x01\xaf\x05");
+        assert_eq!(&ours[..], b"\0\x01\0\0zooc\0\0\x03\xaf\x05");
         assert_eq!(LeaderInfo::decode(&ours), Ok(info));
         assert_eq!(LeaderInfo::APACHE.to_bytes(), ours[..4]);
         assert_eq!(LeaderInfo::decode(&ours[..4]), Ok(LeaderInfo::APACHE));

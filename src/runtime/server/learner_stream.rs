@@ -12,8 +12,8 @@ use std::rc::Rc;
 pub(super) use super::spool::Piece;
 use zoo_core::ids::Zxid;
 use zoo_core::replica::LearnerRank;
-use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::log::read_between;
+use zoo_core::storage::transfer::StateWriter;
 use zoo_core::wire::quorum::put_committed;
 
 use super::spool::{Ended, Spool};
@@ -66,7 +66,7 @@ impl LearnerStreams {
 
     /// Streams a snapshot to a learner. One version of the tree stays alive until it is fully serialized, so data that
     /// clients overwrite in the meantime stays in memory.
-    pub(super) fn state(&self, rank: LearnerRank, state: SnapWriter) -> Start {
+    pub(super) fn state(&self, rank: LearnerRank, state: StateWriter) -> Start {
         let folder = self.log_folder.clone();
         self.stream(rank, "zoo-state", move |pieces| send_state(&folder, state, pieces))
     }
@@ -118,7 +118,7 @@ impl Drop for LearnerStream {
     }
 }
 
-fn send_state(folder: &Place, mut state: SnapWriter, pieces: &Sender<Piece>) {
+fn send_state(folder: &Place, mut state: StateWriter, pieces: &Sender<Piece>) {
     let mut spool = Spool::new(folder, pieces);
     let make = || {
         let mut is_more = true;

@@ -12,6 +12,7 @@ from tests.system.ensemble.writes import DAY_MS, with_client
 from tests.system.faults.helpers import MIB
 from tests.system.lib import damage
 from tests.system.lib.client import OK, Client
+from tests.system.lib.compression import streams
 from tests.system.lib.frames import OPEN, Op, create_body, set_data_body
 from tests.system.lib.servers import zoo_binary
 
@@ -244,3 +245,23 @@ def test_a_truncation_replaces_the_tree(tight):
     assert not with_client(ensemble, 3, lambda client: client.exists("/never-committed"))
     check_values(ensemble, 3, 10, 0)
     assert "still reads the old tree" not in member.log()
+
+
+def test_an_empty_member_stores_the_leaders_compressed_frames_and_starts_from_them(new_ensemble):
+    ensemble = new_ensemble(config=CONFIG)
+    leader = ensemble[ensemble.start([1, 2])]
+    values = {f"/{number}": b"value %d " % number * (number % 40) for number in range(5000)}
+    with Client(leader) as owner:
+        assert all(answer.err == OK for answer in owner.ask_all(Op.CREATE, [create_body(*each, OPEN, 0) for each in values.items()]))
+        assert owner.create("/ephemeral", flags=1).err == OK
+        ensemble.start([3])
+        member = ensemble[3]
+        (snapshot,) = damage.data_files(member.data_folder, "snapshot.")
+        # A snapshot that hurries leaves such short records plain, if this member encodes them itself.
+        assert any(streams(snapshot.read_bytes()))
+        ensemble.kill(3)
+        ensemble.start([3])
+        assert damage.data_files(member.data_folder, "snapshot.") == [snapshot] and member.log().count("installing snapshot") == 1
+        with Client(member) as client:
+            assert {path: client.get(path).data for path in list(values)[::50]} == dict(list(values.items())[::50])
+            assert client.exists("/ephemeral") and member.mntr()["zk_znode_count"] == leader.mntr()["zk_znode_count"]

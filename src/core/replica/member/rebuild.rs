@@ -30,7 +30,13 @@ pub(super) fn release_old_versions(cx: &mut Context<'_>) {
 /// background. If the server stops before the save completes, it restarts with its old state.
 ///
 /// `is_foreign` is true if the old state may not be a part of the leader's history. Its files are then kept in any case.
-pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded, is_foreign: bool, is_fuzzy: bool) {
+pub(super) fn install_snapshot(
+    cx: &mut Context<'_>,
+    (zxid, log_id): (Zxid, u64),
+    state: Reloaded,
+    is_foreign: bool,
+    is_fuzzy: bool,
+) {
     let version = replace_state(cx, zxid, state, DataSource::Leader);
     cx.common.pipeline_mut().begin_fuzzy();
     cx.common.snapshots_mut().note_fuzzy(is_fuzzy);
@@ -38,7 +44,6 @@ pub(super) fn install_snapshot(cx: &mut Context<'_>, zxid: Zxid, state: Reloaded
     tracing::info!(target: "ensemble", %zxid, "installing snapshot from leader");
     let sessions = cx.common.pipeline().sessions().iter().collect();
     let source = Box::new(ImageSource::new(version, sessions).over_another_history(is_foreign).fuzzy(is_fuzzy));
-    let log_id = cx.options.random(cx.common.now());
     cx.common.estimate_snapshot();
     cx.disk.install(cx.common, zxid, source, log_id);
 }

@@ -349,13 +349,8 @@ impl World {
                         self.events.push_back((leader, Event::LinkClosed(link)));
                     }
                 }
-                Action::SnapshotToLink { link, version, sessions, configuration } => {
-                    let mut writer = crate::storage::apache::SnapWriter::new(version, sessions);
-                    if let Some(configuration) = configuration {
-                        writer = writer.replacing(pipeline::CONFIG_PATH, configuration.to_text().into_bytes());
-                    }
-                    let mut bytes = Vec::new();
-                    while writer.fill(&mut bytes, usize::MAX) {}
+                Action::SnapshotToLink(link, state) => {
+                    let bytes = state.into_bytes();
                     let (learner, (dial, ..)) = self.links.iter().find(|(_, (.., other))| *other == link).unwrap();
                     if self.loses_snapshots {
                         self.cut.insert(*learner);
@@ -390,7 +385,7 @@ impl World {
                 let done = SnapshotDone { zxid: info.zxid, len: 0, records: 0 };
                 self.events.push_back((id, Event::Log(Report::SnapshotDone(done))));
             }
-            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::Estimate(_) => {}
+            Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::Estimate(_) | Command::Stage(_) => {}
             Command::Measure(after) => self.events.push_back((id, Event::Log(Report::Measured { after, bytes: None }))),
             Command::Install { source, .. } => {
                 let done = Event::Log(Report::Installed { zxid: source.info().zxid });

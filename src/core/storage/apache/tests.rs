@@ -98,7 +98,7 @@ fn the_writer_can_replace_the_data_of_a_znode_in_the_stream() {
     let (mut tree, _) = read(BODY, ZXID).expect("Apache wrote it");
     let path = "/zookeeper/config";
     let own = tree.view().znode(path).expect("the config znode exists").data().map(<[u8]>::to_vec);
-    let mut writer = SnapWriter::new(tree.create_version(), Vec::new()).replacing(path, b"newer".to_vec());
+    let mut writer = SnapWriter::new(tree.create_version(), Vec::new()).replacing(Some((path, b"newer".to_vec())));
     let mut stream = Vec::new();
     while writer.fill(&mut stream, usize::MAX) {}
     let (other, _) = read(&stream, ZXID).expect("a whole stream");

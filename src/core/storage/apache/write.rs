@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{END_OF_ZNODES, OPEN_LIST, SIGNATURE};
 use crate::ids::SessionId;
+use crate::storage::image::Replaced;
 use crate::tree::{AclEntry, AclId, Descent, Version, Znode};
 use crate::wire::jute::Put;
 
@@ -16,8 +17,7 @@ pub struct SnapWriter {
     section: WriteSection,
     /// Whether the body ends with the signature "BenWasHere".
     is_signed: bool,
-    /// An optional override for one znode: its path, and the data to write in place of its real data.
-    replaced: Option<(&'static str, Vec<u8>)>,
+    replaced: Option<Replaced>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -52,9 +52,9 @@ impl SnapWriter {
         }
     }
 
-    /// Overrides one znode in the output: the znode at `path` is written with `data` instead of its own data.
-    pub fn replacing(self, path: &'static str, data: Vec<u8>) -> Self {
-        Self { replaced: Some((path, data)), ..self }
+    /// Gives one znode other data.
+    pub fn replacing(self, replaced: Option<Replaced>) -> Self {
+        Self { replaced, ..self }
     }
 
     /// Appends records to `out` until `out` holds `budget` bytes, and returns whether more records remain. A record is

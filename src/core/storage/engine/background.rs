@@ -45,6 +45,8 @@ pub(super) enum Background {
     Marker(Marker),
     SnapshotWrite,
     SnapshotSync,
+    /// Writes or syncs the leader's snapshot while it arrives.
+    Staging,
     /// Syncs the directory after a complete snapshot was renamed.
     Publish(SnapshotDone, Purpose),
     /// Syncs the directory after purged files were renamed.
@@ -185,7 +187,7 @@ impl LogCore {
             // If the last allocation has just failed, no tick will come to cause the step that drops the waiting writes.
             return Ok(self.drop_blocked_writes());
         }
-        if !self.slice_allowed() {
+        if !self.slice_allowed() || self.do_staging(disk)? {
             return Ok(false);
         }
         // The purge has priority. It cannot starve zero-filling and snapshots, because it pauses between its steps.
@@ -216,6 +218,7 @@ impl LogCore {
             Background::SnapshotWrite | Background::SnapshotSync => {
                 self.complete_snapshot(block, result);
             }
+            Background::Staging => self.complete_staging(block, result),
             Background::PurgeRemove => self.complete_purge_remove(result),
             Background::ScrubRead => self.scrub.complete_read(block, result),
             // Ignore a "disk full" error from writing the marker or from syncing a zero-filled segment. The log works

@@ -59,7 +59,8 @@ impl LogCore {
     /// Runs the first queued control command. Returns whether more work can start without waiting for disk I/O to
     /// complete.
     pub(super) fn do_control(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
-        if self.sync_log(disk, self.frames.durable.zxid)? {
+        let installs = matches!(self.controls.0.front(), Some((_, Control::Install { .. })));
+        if installs && self.do_staging(disk)? || self.sync_log(disk, self.frames.durable.zxid)? {
             return Ok(false);
         }
         // Each command reads the directory, and would take a lost file for one that never existed.
@@ -89,8 +90,12 @@ impl LogCore {
             },
             Some((_, Control::Install { source, log_id })) => {
                 self.check_recoverable()?;
+                let staged = self.staging.take();
                 self.give_up_snapshot(disk)?;
-                self.begin_snapshot(disk, source, Purpose::Install { log_id })?;
+                match staged {
+                    Some((file, writer)) => self.continue_staged(source, log_id, file, writer),
+                    None => self.begin_snapshot(disk, source, Purpose::Install { log_id })?,
+                }
             }
             None => {}
         }

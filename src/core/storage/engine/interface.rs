@@ -9,7 +9,7 @@ use crate::storage::epochs::EpochChange;
 use crate::storage::error::StorageError;
 use crate::storage::log::Batch;
 use crate::storage::log::format::{FrameLayout, RECORD_HEADER_LEN, SEGMENT_HEADER_LEN, SEGMENT_LEN_MAX};
-use crate::storage::snapshot::{SnapshotDone, SnapshotSource};
+use crate::storage::snapshot::{SnapshotDone, SnapshotFrame, SnapshotInfo, SnapshotSource};
 
 /// The hard limit on record length, regardless of the options. Two such records fit into the longest segment.
 pub const RECORD_LEN_MAX: usize = 500 << 20;
@@ -184,6 +184,20 @@ impl Room {
     };
 }
 
+/// A part of the leader's snapshot that has arrived.
+#[derive(Debug)]
+pub enum Staged {
+    /// Begins a snapshot.
+    Header {
+        /// The id that [`Command::Install`] will give.
+        log_id: u64,
+        /// What the leader says about it.
+        info: SnapshotInfo,
+    },
+    /// Its next frame.
+    Records(SnapshotFrame),
+}
+
 /// A request to the log core.
 pub enum Command {
     /// Append the batch. [`Report::Durable`] confirms it. Zxids must increase from batch to batch.
@@ -207,6 +221,8 @@ pub enum Command {
     /// Save the epochs. This command runs after all earlier appends, so the history becomes durable before the epochs
     /// do (ZOOKEEPER-4643). [`Report::EpochsSaved`] confirms the save.
     SaveEpochs(EpochChange),
+    /// Write a part of the next [`Command::Install`] in advance. It changes no result, and has no report.
+    Stage(Staged),
     /// Replace the whole state with a snapshot from the leader, and start a new log after that snapshot. The caller
     /// must wait for [`Report::Installed`] or [`Report::InstallFailed`] before it appends again. If the log core is
     /// writing a snapshot of its own, it cancels that snapshot without a report.

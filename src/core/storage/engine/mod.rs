@@ -60,6 +60,7 @@ mod scrub;
 mod segments;
 mod snapshots;
 mod space;
+mod staging;
 #[cfg(test)]
 mod tests;
 mod touched;
@@ -81,6 +82,7 @@ use self::frames::Frames;
 use self::guard::Guard;
 pub use self::interface::{
     Command, FileEvent, Hold, KEPT_BYTES_MAX, Loss, Options, RECORD_LEN_MAX, Report, Room, RoomState, ScrubEvent,
+    Staged,
 };
 use self::links::Links;
 use self::marker::MarkerWriter;
@@ -92,6 +94,7 @@ use self::scrub::Scrub;
 use self::segments::Segments;
 use self::snapshots::Snapshots;
 use self::space::LogSpace;
+use self::staging::Staging;
 use self::zeroing::Zeroing;
 use super::disk::{Completion, Dating, Disk};
 use super::error::StorageError;
@@ -129,6 +132,7 @@ pub struct LogCore {
     marker: MarkerWriter,
     zeroing: Zeroing,
     snapshots: Snapshots,
+    staging: Staging,
     purge: Purge,
     kept: ReplacedFiles,
     scrub: Scrub,
@@ -238,7 +242,9 @@ impl LogCore {
             }
             Command::Truncate { to } => self.handle_control(Control::Truncate { to }),
             Command::SaveEpochs(change) => self.handle_control(Control::SaveEpochs(change)),
+            Command::Stage(staged) => self.handle_staged(staged),
             Command::Install { source, log_id } => {
+                self.staging.keep_only(log_id, || source.info());
                 self.is_unloaded = false;
                 self.gauge.request();
                 self.handle_control(Control::Install { source, log_id });

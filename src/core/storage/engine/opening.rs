@@ -21,6 +21,7 @@ use super::scrub::Scrub;
 use super::segments::{Next, OpenSegment, Segments};
 use super::snapshots::Snapshots;
 use super::space::LogSpace;
+use super::staging::Staging;
 use super::zeroing::Zeroing;
 use super::{Lifecycle, LogCore};
 use crate::ids::Zxid;
@@ -79,6 +80,7 @@ impl LogCore {
             marker: MarkerWriter::new(marker, tail.marker_counter),
             kept: ReplacedFiles::found(kept, &snapshots),
             snapshots: Snapshots::new(snapshots, snapshot_len),
+            staging: Staging::default(),
             purge: Purge::with_leftovers(leftovers),
             scrub: Scrub::after(end),
             activity: Activity::default(),

@@ -13,6 +13,7 @@ use crate::storage::disk::{BLOCK_LEN, Disk, DiskError};
 use crate::storage::log::format::NEW_NAME;
 use crate::storage::placement::is_beside_snapshots;
 use crate::storage::retention::covered_segments;
+use crate::storage::snapshot::LONG_SLICE_LEN;
 use crate::storage::snapshot::format::{snapshot_name, temporary_name};
 
 /// The number of trials that find a hidden limit after an allocation has failed.
@@ -211,12 +212,12 @@ impl LogCore {
     /// Records that a snapshot had no space beyond `written` bytes. Call this while its file exists.
     pub(super) fn note_failed_snapshot(&mut self, disk: &mut dyn Disk, written: u64) -> Result<(), DiskError> {
         self.gauge.experience.failed_len = self.estimate().max(written + BLOCK_LEN as u64);
-        self.note_no_space(disk, Folder::Snapshots, super::snapshots::LONG_SLICE_LEN as u64)
+        self.note_no_space(disk, Folder::Snapshots, LONG_SLICE_LEN as u64)
     }
 
     /// A trial would take the space of a snapshot's write.
     fn may_try_limits(&self) -> bool {
-        self.snapshots.job().is_none() || self.background.is_free()
+        self.snapshots.job().is_none() && self.staging.bytes_written() == 0 || self.background.is_free()
     }
 
     /// The lower of what the file system shows, and of what a hidden limit leaves.
@@ -264,7 +265,7 @@ impl LogCore {
             is_read_back: self.scrub.read_back().is_some_and(|zxid| Some(zxid) == newest),
             newest: Files { log: recent_log, snapshots: self.snapshots.newest_len },
             snapshot_len: self.estimate().max(self.gauge.experience.failed_len),
-            snapshot_written: self.snapshots.bytes_written(),
+            snapshot_written: self.snapshots.bytes_written() + self.staging.bytes_written(),
             has_next: self.segments.has_next() || self.expects_purge(),
             is_stuck: self.segments.current.is_none() || self.lacks_segment() && !self.snapshots.is_busy(),
         })

@@ -21,16 +21,12 @@ use crate::storage::blocking::remove_if_present;
 use crate::storage::disk::{BlockBuf, Disk, DiskError, FileId, NameOperation, Operation};
 use crate::storage::error::StorageError;
 use crate::storage::snapshot::format::{SnapshotInfo, SnapshotWriter, installed_name, snapshot_name, temporary_name};
-use crate::storage::snapshot::{Growth, SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotSource};
+use crate::storage::snapshot::{Growth, LONG_SLICE_LEN, SNAPSHOT_SLICE_LEN, SnapshotDone, SnapshotSource};
 use crate::time::Instant;
 
 /// A snapshot file is synced each time this many bytes have been written to it. Otherwise cached writes could pile up,
 /// and the final sync would take a long time.
-const SYNC_EVERY: u64 = 8 << 20;
-
-/// The slice length in bytes for a snapshot that hurries. It is still small enough for recovery to read each slice in
-/// one piece.
-pub(super) const LONG_SLICE_LEN: usize = 240 << 10;
+pub(super) const SYNC_EVERY: u64 = 8 << 20;
 
 /// The pause between two slices of a snapshot while clients are writing. Without it, the snapshot would slow down the
 /// log, and thus the clients, in two ways. First, each slice competes with the log for the disk. Second, a log sync
@@ -312,16 +308,41 @@ impl LogCore {
             }
             Err(error) => return Err(error),
         };
+        self.snapshots.job = Some(self.new_job(source, purpose, name, file, SnapshotWriter::new(log_id, info)));
+        Ok(())
+    }
+
+    /// Installs a snapshot whose `file` already has all records of `source`.
+    pub(super) fn continue_staged(
+        &mut self,
+        source: Box<dyn SnapshotSource>,
+        log_id: u64,
+        file: FileId,
+        writer: SnapshotWriter,
+    ) {
+        let name = installed_name(source.info().zxid);
+        let job = self.new_job(source, Purpose::Install { log_id }, name, file, writer);
+        self.snapshots.job = Some(SnapshotJob { source: None, step: SnapshotStep::Records, ..job });
+    }
+
+    fn new_job(
+        &mut self,
+        source: Box<dyn SnapshotSource>,
+        purpose: Purpose,
+        name: String,
+        file: FileId,
+        writer: SnapshotWriter,
+    ) -> SnapshotJob {
         self.gauge.request();
-        self.snapshots.job = Some(SnapshotJob {
+        SnapshotJob {
+            info: source.info(),
             is_of_another_history: source.is_of_another_history(),
             growth_max: source.growth_max(),
             source: Some(source),
             name,
             purpose,
-            info,
             file,
-            writer: SnapshotWriter::new(log_id, info),
+            writer,
             step: SnapshotStep::Header,
             unsynced: 0,
             payload: Vec::with_capacity(SNAPSHOT_SLICE_LEN * 2),
@@ -329,8 +350,7 @@ impl LogCore {
             failure: None,
             slice_at: None,
             log_before: self.log_growth(),
-        });
-        Ok(())
+        }
     }
 
     fn snapshot_slice(&mut self, disk: &mut dyn Disk, job: &mut SnapshotJob) -> Result<Work, StorageError> {
@@ -379,7 +399,7 @@ impl LogCore {
         };
         // A snapshot that hurries is compressed only where that makes it faster, or where its length matters more.
         let is_wanted = pace == Pace::InTime || self.is_short_of_room() || self.compressing.is_disk_slow();
-        let source = job.source.as_mut().expect("the footer is not written");
+        let Some(source) = &mut job.source else { return false };
         job.payload.clear();
         let count = source.fill(&mut job.payload, if is_wanted { job.writer.filling_len(len) } else { len });
         if count == 0 {
@@ -465,6 +485,7 @@ impl LogCore {
     /// Cancels any waiting or running snapshot, and does not report the cancellation. Called when the core is closing,
     /// or when the state that the snapshot holds is being discarded.
     pub(super) fn give_up_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), DiskError> {
+        self.staging.remove(disk)?;
         self.snapshots.waiting = None;
         self.snapshots.offered = None;
         if let Some(job) = self.snapshots.job.take() {

@@ -10,6 +10,7 @@ mod retention;
 mod room;
 mod scrub;
 mod short;
+mod staged;
 mod unsynced;
 mod write_retry;
 

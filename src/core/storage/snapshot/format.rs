@@ -282,10 +282,21 @@ impl SnapshotWriter {
     }
 
     fn frame(&mut self, kind: FrameKind, payload: &[u8], records: u32, block: &mut BlockBuf) {
+        block.resize(frame_len(payload.len()));
+        self.encode(kind, payload, records, block.bytes_mut());
+    }
+
+    /// Encodes a record frame of another file with the same records, without expanding it. `out` has that frame's length.
+    pub(in crate::storage) fn copy(&mut self, info: FrameInfo, frame: &[u8], out: &mut [u8]) {
+        assert!(matches!(info.kind, FrameKind::Records | FrameKind::Compressed), "only records are copied");
+        self.records += u64::from(info.records);
+        self.encode(info.kind, &frame[field::PAYLOAD..][..info.payload_len], info.records, out);
+    }
+
+    fn encode(&mut self, kind: FrameKind, payload: &[u8], records: u32, bytes: &mut [u8]) {
         use field::*;
-        let len = frame_len(payload.len());
-        block.resize(len);
-        let bytes = block.bytes_mut();
+        let len = bytes.len();
+        assert_eq!(len, frame_len(payload.len()), "the space for a frame");
         bytes[..PAYLOAD].fill(0);
         bytes[MAGIC..CRC].copy_from_slice(MAGIC_WORD);
         put_u64(bytes, LOG_ID, self.log_id);

@@ -21,6 +21,10 @@ use crate::ids::Zxid;
 /// and for the last record, which usually ends beyond the target.
 pub const SNAPSHOT_SLICE_LEN: usize = 30 << 10;
 
+/// The slice length in bytes for a snapshot that hurries. It is still small enough for recovery to read each slice in
+/// one piece.
+pub(in crate::storage) const LONG_SLICE_LEN: usize = 240 << 10;
+
 /// An amount by which the log grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Growth {

@@ -4,6 +4,7 @@
 use super::format::{FrameInfo, FrameKind, SnapshotInfo, SnapshotValidator, field, snapshot_name};
 use crate::ids::Zxid;
 use crate::storage::blocking::read_full;
+use crate::storage::compression::{PLAIN_LEN_MAX, stated_len};
 use crate::storage::disk::{BLOCK_LEN, Disk, DiskError, FileId};
 use crate::storage::error::StorageError;
 
@@ -23,6 +24,31 @@ pub struct SnapshotFrame {
 }
 
 impl SnapshotFrame {
+    /// Validates `bytes` as the next frame, of any kind.
+    pub(in crate::storage) fn next(
+        validator: &mut SnapshotValidator,
+        bytes: Vec<u8>,
+    ) -> Result<Self, (u64, &'static str)> {
+        let offset = validator.offset();
+        validator.frame(&bytes).map(|info| Self { offset, info, bytes })
+    }
+
+    pub(in crate::storage) const fn info(&self) -> FrameInfo {
+        self.info
+    }
+
+    /// The length of the records, as the frame states it.
+    pub(in crate::storage) fn plain_len(&self) -> usize {
+        let payload = &self.bytes[field::PAYLOAD..][..self.info.payload_len];
+        let stated = (self.info.kind == FrameKind::Compressed).then(|| stated_len(payload, PLAIN_LEN_MAX).ok());
+        stated.flatten().unwrap_or(payload.len())
+    }
+
+    /// The whole frame.
+    pub(in crate::storage) fn bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+
     /// Number of records.
     pub const fn records(&self) -> u32 {
         self.info.records
@@ -224,10 +250,10 @@ impl SnapshotReader {
         bytes.clear();
         bytes.reserve_exact(end - self.used);
         bytes.extend_from_slice(&self.ahead[self.used..end]);
-        let info =
-            self.validator.frame(&bytes).map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
+        let frame = SnapshotFrame::next(&mut self.validator, bytes)
+            .map_err(|(offset, what)| StorageError::damaged(&self.name, offset, what))?;
         self.used = end;
-        Ok(SnapshotFrame { offset, info, bytes })
+        Ok(frame)
     }
 
     /// Reads until at least `len` unused bytes are buffered, or until the file ends.

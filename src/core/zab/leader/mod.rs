@@ -54,7 +54,7 @@ use crate::wire::acl::Identities;
 use crate::wire::connect::Password;
 use crate::wire::jute::DecodeError;
 use crate::wire::quorum::{
-    DiskRoom, ForwardedRequest, PacketType, QuorumPacket, StateSummary, decode_revalidate, decode_touches,
+    DiskRoom, ForwardedRequest, PacketType, QuorumPacket, SnapFormat, StateSummary, decode_revalidate, decode_touches,
     revalidated_password, revalidated_to_bytes,
 };
 
@@ -95,8 +95,10 @@ pub enum LeaderAction {
     },
     /// Send a snapshot of the committed tree and sessions, exactly as of `zxid` (the current
     /// [`History::last_processed`]). On this link, the snapshot must follow all earlier messages and precede all later
-    /// ones. The format is Apache's snapshot body followed by the signature.
+    /// ones.
     SendSnapshot {
+        /// What the SNAP packet has announced.
+        format: SnapFormat,
         /// The learner's connection.
         link: LinkId,
         /// The snapshot's zxid.

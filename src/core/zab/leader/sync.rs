@@ -24,7 +24,8 @@ use super::{Leader, LeaderAction, LinkId};
 use crate::ids::{ServerId, Zxid};
 use crate::lineage::Lineage;
 use crate::time::Instant;
-use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::capabilities::Capabilities;
+use crate::wire::quorum::{PacketType, QuorumPacket, SnapFormat};
 use crate::zab::History;
 
 /// An Apache learner keeps a whole DIFF in memory. So it gets at most this part of a snapshot's size, as from an Apache
@@ -212,8 +213,10 @@ impl Leader {
                 to
             }
             SyncPlan::Snap => {
-                self.send(id, QuorumPacket::new(PacketType::SNAP, last_processed));
-                self.act(LeaderAction::SendSnapshot { link: id, zxid: last_processed });
+                let reads_frames = self.learner_has(id, Capabilities::SNAP_FRAMES);
+                let format = if reads_frames { SnapFormat::Frames } else { SnapFormat::Apache };
+                self.send(id, format.packet(last_processed));
+                self.act(LeaderAction::SendSnapshot { link: id, zxid: last_processed, format });
                 // Wait until the snapshot is sent, then catch up with the records committed in the meantime.
                 self.note_sent(id, last_processed);
                 return self.act(LeaderAction::ReportWhenSent { link: id });

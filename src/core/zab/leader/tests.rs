@@ -538,7 +538,7 @@ fn zk3104_zk4394_history_is_sent_before_new_leader_and_live_traffic_after_it() {
     let caused = actions(&mut leader);
     let caused: Vec<_> = caused.into_iter().filter(|action| *action != LeaderAction::SyncDone).collect();
     assert_eq!(kinds(&caused, C), [PacketType::LEADERINFO, PacketType::SNAP]);
-    assert_eq!(caused[2], LeaderAction::SendSnapshot { link: C, zxid: first });
+    assert_eq!(caused[2], LeaderAction::SendSnapshot { link: C, zxid: first, format: SnapFormat::Apache });
     assert_eq!(caused[3], LeaderAction::ReportWhenSent { link: C });
     leader.on_sent(NOW, C, &history);
     assert_eq!(kinds(&actions(&mut leader), C), [PacketType::NEWLEADER], "nothing uncommitted for an observer");

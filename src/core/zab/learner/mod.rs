@@ -36,7 +36,7 @@ use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::lineage::{Lineage, Relation};
 use crate::time::Instant;
 use crate::wire::capabilities::Capabilities;
-use crate::wire::quorum::{DiskRoom, PacketType, QuorumPacket};
+use crate::wire::quorum::{DiskRoom, PacketType, QuorumPacket, SnapFormat};
 use crate::wire::session_key::KeyUse;
 use crate::wire::trust::Trust;
 use crate::zab::QueueLimits;
@@ -80,6 +80,8 @@ pub enum LearnerAction {
     /// leader also sends those later records. Apply them as in log replay, which tolerates a record whose effects are
     /// already in the tree.
     ReceiveSnapshot {
+        /// What the SNAP packet has announced.
+        format: SnapFormat,
         /// The zxid in the SNAP packet.
         zxid: Zxid,
     },

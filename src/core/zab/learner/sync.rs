@@ -18,7 +18,7 @@ use crate::ids::Zxid;
 use crate::lineage::Relation;
 use crate::quorum::Membership;
 use crate::time::Instant;
-use crate::wire::quorum::{PacketType, QuorumPacket};
+use crate::wire::quorum::{PacketType, QuorumPacket, SnapFormat};
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnRecord;
 use crate::zab::{INSTALLING, follows};
@@ -39,10 +39,12 @@ impl Learner {
                 Err(self.decline())
             }
             PacketType::SNAP => {
+                let format = SnapFormat::of(packet)
+                    .ok_or_else(|| AbandonReason::protocol("SNAP in an unknown format".to_owned()))?;
                 self.phase = LearnerPhase::ReceivingSnapshot;
                 self.base = zxid;
                 self.send_keepalive(INSTALLING);
-                self.act(LearnerAction::ReceiveSnapshot { zxid });
+                self.act(LearnerAction::ReceiveSnapshot { zxid, format });
                 Ok(())
             }
             // This server reported a false last zxid to force a snapshot, so a DIFF would not match its real log.

@@ -220,7 +220,7 @@ fn registration_carries_the_server_id_the_epochs_and_the_last_zxid() {
             kind,
             zxid(4, 0),
             Bytes::from_static(
-                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\x01\xa7\
+                b"\0\0\0\0\0\0\0\x02\0\x01\0\0\0\0\0\0\0\0\0\0zooc\0\0\x03\xa7\
                   \0\0\0\0\0\0\0\x03\0\0\0\x03\0\0\0\x09\0\0\x07\xd0\0\0\0\0",
             ),
         );
@@ -522,7 +522,7 @@ fn zk1154_zk3701_a_truncation_that_ends_at_the_wrong_zxid_forces_a_snapshot() {
 fn zk3642_zk2872_a_snapshot_is_installed_before_later_records_and_only_if_complete() {
     let mut learner = registered(false);
     let caused = feed(&mut learner, [packet(PacketType::SNAP, zxid(4, 20))]);
-    assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20) }]);
+    assert_eq!(caused, [LearnerAction::ReceiveSnapshot { zxid: zxid(4, 20), format: SnapFormat::Apache }]);
     // The connection closes during the snapshot transfer. The learner abandons the leader, and changes nothing on its
     // disk.
     learner.closed();

@@ -806,7 +806,7 @@ impl Cluster {
                     .into_iter()
                     .for_each(|packet| self.leader_action(id, LeaderAction::Send { link, packet }));
             }
-            LeaderAction::SendSnapshot { link, zxid } => {
+            LeaderAction::SendSnapshot { link, zxid, .. } => {
                 let node = &self.nodes[&id];
                 let Role::Leading(_, history) = &node.role else { unreachable!() };
                 assert_eq!(zxid, history.last_processed(), "a snapshot must match the tree's last zxid");

@@ -54,7 +54,7 @@ use zoo_core::ids::{ServerId, Zxid};
 use zoo_core::quorum::Configurations;
 use zoo_core::replica::event::{DialId, LinkId};
 use zoo_core::replica::{Event, LearnerRank};
-use zoo_core::storage::apache::SnapWriter;
+use zoo_core::storage::transfer::StateWriter;
 
 use super::learner_stream::LearnerStreams;
 use super::options::PeerOptions;
@@ -161,7 +161,7 @@ impl Peers {
     }
 
     /// Streams a snapshot to a learner, for [`Action::SnapshotToLink`](zoo_core::replica::Action::SnapshotToLink).
-    pub(super) fn state_to_link(&self, link: LinkId, rank: LearnerRank, state: SnapWriter) {
+    pub(super) fn state_to_link(&self, link: LinkId, rank: LearnerRank, state: StateWriter) {
         self.links.send_stream(link, self.streams.state(rank, state));
     }
 

@@ -4,11 +4,9 @@ use std::sync::{Arc, PoisonError};
 
 use zoo_core::ids::ServerId;
 use zoo_core::outlook::CROWD_MIN;
-use zoo_core::pipeline::CONFIG_PATH;
 use zoo_core::quorum::{Configurations, HostPort, Membership};
 use zoo_core::replica::message::{QueryKind, ServingState, ToShard};
 use zoo_core::replica::{Action, Now, Replica};
-use zoo_core::storage::apache::SnapWriter;
 use zoo_core::storage::engine::Command;
 use zoo_core::time::Instant;
 use zoo_core::tree::Version;
@@ -243,13 +241,7 @@ impl Output {
                 peers.listen(open);
             }
             Action::ToLink(link, bytes) => peers.to_link(link, bytes),
-            Action::SnapshotToLink { link, version, sessions, configuration } => {
-                let mut state = SnapWriter::new(version, sessions);
-                if let Some(configuration) = configuration {
-                    state = state.replacing(CONFIG_PATH, configuration.to_text().into_bytes());
-                }
-                peers.state_to_link(link, replica.learner_rank(link), state);
-            }
+            Action::SnapshotToLink(link, state) => peers.state_to_link(link, replica.learner_rank(link), state),
             Action::LogToLink { link, after, through } => {
                 peers.log_to_link(link, replica.learner_rank(link), after, through);
             }

@@ -31,12 +31,13 @@ use crate::replica::member::kept::Kept;
 use crate::replica::member::{advice, rebuild, reconfig_common, trust};
 use crate::replica::message::{CloseReason, ServingState};
 use crate::replica::transfer::TransferRefused;
-use crate::storage::apache::{Limits, SnapReader};
+use crate::storage::apache::Limits;
 use crate::storage::epochs::EpochChange;
+use crate::storage::transfer::StateReader;
 use crate::time::{Instant, WallTime};
 use crate::tree::{AHEAD_MAX, Outline};
 use crate::wire::jute::Reader;
-use crate::wire::quorum::PacketType;
+use crate::wire::quorum::{PacketType, SnapFormat};
 use crate::wire::trust::Trust;
 use crate::wire::txn::TxnHeader;
 use crate::zab::{self, Learner, LearnerAction, LearnerPhase, ProposalQueue, Proposals};
@@ -388,7 +389,7 @@ impl Following {
                 self.uplink.receive(&bytes);
                 // A ping is no sign of life, because a leader that hears nobody still sends them.
                 let mut is_alive = bytes.len() >= PINGS_LEN_MAX;
-                while let Some(kind) = self.uplink.deliver_next(&mut self.zab, cx.now())? {
+                while let Some(kind) = self.uplink.deliver_next(&mut self.zab, cx.common)? {
                     is_alive |= kind != PacketType::PING;
                     self.drive(cx)?;
                 }
@@ -524,7 +525,7 @@ impl Following {
                 self.note_synchronization("TRUNC");
                 rebuild::truncate(cx, to);
             }
-            LearnerAction::ReceiveSnapshot { zxid } => self.receive_snapshot(cx, zxid),
+            LearnerAction::ReceiveSnapshot { zxid, format } => self.receive_snapshot(cx, zxid, format),
             LearnerAction::InstallSnapshot { zxid } => self.install_received(cx, zxid)?,
             LearnerAction::Serving { epoch } if cx.kept.as_ref().is_some_and(|kept| !kept.is_decided_by(epoch)) => {
                 // The answer follows the commit of every write that this leader got on the former link.
@@ -626,7 +627,7 @@ impl Following {
         }
     }
 
-    fn receive_snapshot(&mut self, cx: &mut Context<'_>, zxid: Zxid) {
+    fn receive_snapshot(&mut self, cx: &mut Context<'_>, zxid: Zxid, format: SnapFormat) {
         self.note_synchronization("SNAP");
         // The votes may have been too old to show the history. The first leader of an ensemble starts at (1, 0).
         if zxid > Zxid::ZERO && zxid != Zxid::new(Epoch(1), 0) {
@@ -635,13 +636,14 @@ impl Following {
         self.standalone_data = divergence::standalone_data(&self.zab, cx);
         rebuild::drop_tree(cx);
         let options = *cx.common.pipeline().tree().options();
-        self.uplink.begin_snapshot(SnapReader::new(options, zxid, Limits::default()));
+        let log_id = cx.options.random(cx.common.now());
+        self.uplink.begin_snapshot((StateReader::new(format, zxid, log_id, options, Limits::default()), log_id));
     }
 
     /// Installs the leader's snapshot once all of it has arrived. Fails if the snapshot is invalid, or if installing it
     /// would destroy data that this server must not lose.
     fn install_received(&mut self, cx: &mut Context<'_>, zxid: Zxid) -> Step {
-        let received = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
+        let (received, log_id) = self.uplink.take_snapshot().expect("a snapshot is received before it is installed");
         let (tree, sessions) =
             received.finish().map_err(|error| StepDown::because(format!("invalid snapshot from leader: {error}")))?;
         if let Some(own) = self.standalone_data.take() {
@@ -651,7 +653,13 @@ impl Following {
             self.digests = Digests::Excused;
         }
         let is_foreign = self.digests == Digests::Excused || self.zab.relation() == Some(Relation::Unverified);
-        rebuild::install_snapshot(cx, zxid, Reloaded { tree, sessions }, is_foreign, self.zab.has_apache_leader());
+        rebuild::install_snapshot(
+            cx,
+            (zxid, log_id),
+            Reloaded { tree, sessions },
+            is_foreign,
+            self.zab.has_apache_leader(),
+        );
         Ok(())
     }
 

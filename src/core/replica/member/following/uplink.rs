@@ -8,10 +8,15 @@ use crate::replica::common::Common;
 use crate::replica::event::{Action, DialId};
 use crate::replica::member::buffers::SendBuffers;
 use crate::replica::member::context::StepDown;
-use crate::storage::apache::{Pushed, SnapReader};
+use crate::storage::apache::Pushed;
+use crate::storage::engine::Command;
+use crate::storage::transfer::StateReader;
 use crate::time::Instant;
 use crate::wire::quorum::{PacketReader, PacketType, QuorumPacket};
 use crate::zab::{Learner, Run};
+
+/// The leader's snapshot, and the id of the log that will follow it.
+pub(super) type Incoming = (StateReader, u64);
 
 /// One attempt to follow a leader.
 pub(super) struct Uplink {
@@ -23,9 +28,9 @@ pub(super) struct Uplink {
     reader: PacketReader,
     /// The snapshot that is being received. While this is set, bytes from the leader are read as snapshot data instead
     /// of packets.
-    receiving: Option<Box<SnapReader>>,
+    receiving: Option<Incoming>,
     /// The complete snapshot, until it is installed.
-    received: Option<Box<SnapReader>>,
+    received: Option<Incoming>,
     /// Bytes to send at the end of the turn.
     out: SendBuffers,
 }
@@ -96,8 +101,13 @@ impl Uplink {
 
     /// Passes the next packet to ZAB, or tells ZAB that a snapshot is complete. Returns the packet's type, SNAP for a
     /// snapshot, or PROPOSAL for a run of records and commits. Returns `None` if more bytes must arrive first.
-    pub(super) fn deliver_next(&mut self, zab: &mut Learner, now: Instant) -> Result<Option<PacketType>, StepDown> {
-        let Some(snapshot) = &mut self.receiving else {
+    pub(super) fn deliver_next(
+        &mut self,
+        zab: &mut Learner,
+        common: &mut Common,
+    ) -> Result<Option<PacketType>, StepDown> {
+        let now = common.now().instant;
+        let Some((snapshot, _)) = &mut self.receiving else {
             if zab.follow_run(now, &mut self.reader) {
                 return Ok(Some(PacketType::PROPOSAL));
             }
@@ -116,7 +126,7 @@ impl Uplink {
             return Ok(None);
         }
         zab.on_snapshot_bytes(now);
-        match snapshot.push(&bytes) {
+        match snapshot.push(&bytes, &mut |staged| common.emit(Action::Log(Command::Stage(staged)))) {
             Ok(Pushed::More) => Ok(None),
             Ok(Pushed::Complete { used }) => {
                 self.reader.push(&bytes[used..]);
@@ -128,12 +138,12 @@ impl Uplink {
         }
     }
 
-    /// Treats the next bytes from the leader as a snapshot, which `reader` decodes.
-    pub(super) fn begin_snapshot(&mut self, reader: SnapReader) {
-        self.receiving = Some(Box::new(reader));
+    /// Treats the next bytes from the leader as a snapshot.
+    pub(super) fn begin_snapshot(&mut self, incoming: Incoming) {
+        self.receiving = Some(incoming);
     }
 
-    pub(super) const fn take_snapshot(&mut self) -> Option<Box<SnapReader>> {
+    pub(super) const fn take_snapshot(&mut self) -> Option<Incoming> {
         self.received.take()
     }
 

@@ -18,7 +18,7 @@ use super::unanswered::Unanswered;
 use super::{duplicate_ids, keys};
 use crate::ids::{Epoch, ServerId, SessionId, Zxid};
 use crate::metrics::{Counter, Latency};
-use crate::pipeline::QuorumView;
+use crate::pipeline::{CONFIG_PATH, QuorumView};
 use crate::quorum::Membership;
 use crate::replica::batch::ReplyKind;
 use crate::replica::common::{ClientRequest, Common, SubmitOptions, SyncKind, Timestamps, clients};
@@ -30,10 +30,11 @@ use crate::replica::primary::{self, Admission, Arrival, CloseQueue, CloseRequest
 use crate::session::{Hold, Owner, SessionError};
 use crate::storage::engine::Command;
 use crate::storage::epochs::EpochChange;
+use crate::storage::transfer::StateWriter;
 use crate::time::Instant;
 use crate::tree::{AHEAD_MAX, Version};
 use crate::wire::op::OpCode;
-use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket};
+use crate::wire::quorum::{LearnerInfo, PacketType, QuorumPacket, SnapFormat};
 use crate::wire::trust::Trust;
 use crate::zab::{self, Grant, History, Leader, LeaderAction, ProposalQueue, ProposalWriter};
 
@@ -479,7 +480,7 @@ impl Leading {
         self.zab.log_measured(after, log_bytes, snapshot_bytes, cx.history);
     }
 
-    fn send_snapshot(&mut self, cx: &mut Context<'_>, link: LinkId, zxid: Zxid) {
+    fn send_snapshot(&mut self, cx: &mut Context<'_>, link: LinkId, zxid: Zxid, format: SnapFormat) {
         let version = self.committed_version.clone();
         let at = version.zxid();
         assert!(
@@ -489,8 +490,10 @@ impl Leading {
         let sessions = cx.common.pipeline().sessions_at(at);
         // Include a reconfiguration that is still in progress. The learner may become leader right after it installs
         // the snapshot, and must then complete the reconfiguration.
-        let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0).cloned();
-        self.links.emit_in_order(cx.common, link, Action::SnapshotToLink { link, version, sessions, configuration });
+        let configuration = cx.configurations.last_seen().filter(|newest| newest.version <= at.0);
+        let replaced = configuration.map(|newest| (CONFIG_PATH, newest.to_text().into_bytes()));
+        let state = StateWriter::new(format, zxid, version, sessions, replaced);
+        self.links.emit_in_order(cx.common, link, Action::SnapshotToLink(link, state));
     }
 
     /// Sends the buffered packets, with one write per learner.
@@ -551,7 +554,7 @@ impl Leading {
             }
             LeaderAction::Send { link, packet } => self.send(cx, link, &packet),
             LeaderAction::SendRun { link, run } => self.links.send_run(link, &run),
-            LeaderAction::SendSnapshot { link, zxid } => self.send_snapshot(cx, link, zxid),
+            LeaderAction::SendSnapshot { link, zxid, format } => self.send_snapshot(cx, link, zxid, format),
             LeaderAction::MeasureLog { after } => {
                 cx.disk.keep_log(cx.common, self.zab.log_needed());
                 cx.common.emit(Action::Log(Command::Measure(after)));

@@ -306,7 +306,7 @@ fn an_installed_snapshot_sets_the_last_seen_configuration() {
     tree.apply(&header, &Txn::Error { err: ErrorCode::NO_NODE }, &mut Vec::new());
     tree.set_config(text.as_bytes(), zxid, WallTime(0), &mut Vec::new());
     let state = Reloaded { tree, sessions: BTreeMap::new() };
-    install_snapshot(&mut split(world.servers.get_mut(&1).unwrap()).1, zxid, state, false, false);
+    install_snapshot(&mut split(world.servers.get_mut(&1).unwrap()).1, (zxid, 1), state, false, false);
     assert_eq!(world.last_seen(1), Some(zxid.0));
     assert!(world.shown(1).ends_with("version=100000000"), "clients see the active configuration");
 }
@@ -321,7 +321,7 @@ fn the_epochs_record_a_saved_reconfiguration_but_not_during_an_installation() {
     assert_eq!(cx.disk.epochs().configuration, version);
     cx.disk.save_epochs(cx.common, EpochChange { configuration: Some(0), ..EpochChange::default() });
     let state = Reloaded { tree: Tree::new(tree::Options::default()), sessions: BTreeMap::new() };
-    install_snapshot(&mut cx, Zxid::ZERO, state, false, false);
+    install_snapshot(&mut cx, (Zxid::ZERO, 1), state, false, false);
     note_saved(&mut cx);
     assert_eq!(cx.disk.pending_epochs().configuration, 0);
 }

@@ -8,7 +8,6 @@ use std::time::Duration;
 use zoo_core::ids::{Epoch, ServerId, Zxid};
 use zoo_core::quorum::{Configurations, Membership};
 use zoo_core::replica::event::{Action, DialId, Event, LinkId};
-use zoo_core::storage::apache::SnapWriter;
 use zoo_core::wire::acl::AclList;
 use zoo_core::wire::capabilities::Capabilities;
 use zoo_core::wire::election::{NOTIFICATION_VERSION, Notification, ServerState};
@@ -318,13 +317,8 @@ impl Ensemble {
                 }
                 arrives
             }),
-            Action::SnapshotToLink { link, version, sessions, configuration } if link == connection.link => {
-                let (mut writer, mut bytes) = (SnapWriter::new(version, sessions), Vec::new());
-                if let Some(configuration) = configuration {
-                    writer = writer.replacing(zoo_core::pipeline::CONFIG_PATH, configuration.to_text().into_bytes());
-                }
-                while writer.fill(&mut bytes, usize::MAX) {}
-                learner.handle(Event::LeaderBytes(connection.dial, bytes));
+            Action::SnapshotToLink(link, state) if link == connection.link => {
+                learner.handle(Event::LeaderBytes(connection.dial, state.into_bytes()));
                 true
             }
             _ => true,

@@ -271,7 +271,7 @@ impl Server {
             }
             Command::Measure(after) => events.push_back(Event::Log(Report::Measured { after, bytes: None })),
             Command::Keep(_) | Command::Hold(_) | Command::Unload | Command::Estimate(_) => {}
-            Command::Snapshot(_) | Command::EmergencySnapshot(_) => {}
+            Command::Snapshot(_) | Command::EmergencySnapshot(_) | Command::Stage(_) => {}
             Command::Tick | Command::Close => panic!("a replica does not send these commands"),
         }
     }

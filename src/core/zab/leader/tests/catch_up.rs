@@ -30,7 +30,10 @@ fn sending_snapshot() -> (Leader, History) {
     leader.packet(NOW, B, follower_info(3, 3), &history);
     leader.packet(NOW, B, ack_epoch(3, zxid(3, 1)), &history);
     let caused = actions(&mut leader);
-    let expected = [LeaderAction::SendSnapshot { link: B, zxid: zxid(4, 7) }, LeaderAction::ReportWhenSent { link: B }];
+    let expected = [
+        LeaderAction::SendSnapshot { link: B, zxid: zxid(4, 7), format: SnapFormat::Apache },
+        LeaderAction::ReportWhenSent { link: B },
+    ];
     assert_eq!(caused[caused.len() - 2..], expected);
     (leader, history)
 }
