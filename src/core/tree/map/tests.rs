@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread;
 
+use super::node::BUCKET_JOIN;
 use super::*;
 use crate::random::{Random, spread};
 
