@@ -32,6 +32,13 @@ pub struct ShardBatch {
 }
 
 impl ShardBatch {
+    /// An empty batch with space for as many bytes as this one has. Growing would copy large values once more.
+    #[must_use]
+    pub fn successor(&self) -> Self {
+        const LEN_MAX: usize = 4 << 20;
+        Self { bodies: Vec::with_capacity(self.bodies.len().min(LEN_MAX)), items: Vec::new() }
+    }
+
     /// Whether the batch has no items.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()

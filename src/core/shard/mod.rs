@@ -209,7 +209,8 @@ impl Shard {
 
     /// Takes the batch for the replica. Connections may wait for that, so end the turn afterwards.
     pub fn take_outgoing(&mut self) -> ShardBatch {
-        mem::take(&mut self.outgoing)
+        let next = self.outgoing.successor();
+        mem::replace(&mut self.outgoing, next)
     }
 
     /// The server's role.

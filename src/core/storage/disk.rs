@@ -290,6 +290,25 @@ impl BlockBuf {
         Self { blocks: vec![Block([0; BLOCK_LEN]); len / BLOCK_LEN] }
     }
 
+    /// A buffer of `len` bytes that has `content` from the offset `at` in its first block, and zeros around it. Only the
+    /// first and the last blocks are written twice.
+    ///
+    /// # Panics
+    /// If `len` is not a multiple of [`BLOCK_LEN`], or too short.
+    pub fn holding(content: &[u8], at: usize, len: usize) -> Self {
+        assert!(at <= BLOCK_LEN && at + content.len() <= len, "{} bytes at {at} in {len}", content.len());
+        let (head, rest) = content.split_at(content.len().min(BLOCK_LEN - at));
+        let (whole, tail) = rest.as_chunks::<BLOCK_LEN>();
+        let mut this = Self::with_capacity(len);
+        this.resize(BLOCK_LEN);
+        this.bytes_mut()[at..][..head.len()].copy_from_slice(head);
+        this.blocks.extend(whole.iter().copied().map(Block));
+        let end = this.len();
+        this.resize(len);
+        this.bytes_mut()[end..][..tail.len()].copy_from_slice(tail);
+        this
+    }
+
     /// An empty buffer that can grow to `bytes` without a copy.
     pub fn with_capacity(bytes: usize) -> Self {
         Self { blocks: Vec::with_capacity(bytes.div_ceil(BLOCK_LEN)) }
@@ -339,6 +358,18 @@ impl fmt::Debug for BlockBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_buffer_holds_its_content_between_zeros() {
+        for (at, len) in
+            [0, 512, BLOCK_LEN].into_iter().flat_map(|at| [0, 1, 3584, 3585, 4096, 12_000].map(|len| (at, len)))
+        {
+            let content = Vec::from_iter((0..len).map(|index| (index % 250 + 1) as u8));
+            let mut expected = [&vec![0; at][..], &content].concat();
+            expected.resize(5 * BLOCK_LEN, 0);
+            assert!(BlockBuf::holding(&content, at, 5 * BLOCK_LEN).bytes() == expected, "{len} bytes at {at}");
+        }
+    }
 
     #[test]
     fn buffers_are_zeroed_and_aligned() {

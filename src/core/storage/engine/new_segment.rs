@@ -80,8 +80,7 @@ pub(super) fn begin_segment(
 
 /// The segment's header block and its first frame as one buffer.
 pub(super) fn with_header(header: &SegmentHeader, frame: &BlockBuf) -> BlockBuf {
-    let mut block = BlockBuf::zeroed(SEGMENT_HEADER_LEN + frame.len());
+    let mut block = BlockBuf::holding(frame.bytes(), SEGMENT_HEADER_LEN, SEGMENT_HEADER_LEN + frame.len());
     header.encode(&mut block.bytes_mut()[..SEGMENT_HEADER_LEN]);
-    block.bytes_mut()[SEGMENT_HEADER_LEN..].copy_from_slice(frame.bytes());
     block
 }

@@ -1,7 +1,7 @@
 //! Buffers for log writes. The replica fills them. The log core aligns them, and adds checksums and a frame header.
 //!
-//! The replica encodes records straight into a [`BatchBuilder`], which is a plain vector. An aligned buffer must be zeroed
-//! first, and that is left to the log core, with the one copy that it takes.
+//! The replica encodes records straight into a [`BatchBuilder`], which is a plain vector. The log core copies them into an
+//! aligned buffer, unless it compresses them.
 //!
 //! The builder writes the records' lengths and zxids immediately. It leaves out the CRCs and the frame header, because
 //! they depend on the previous frame. The log core adds them later, once it has submitted the previous frame to the
@@ -54,9 +54,7 @@ impl Buffer {
     /// Moves the records to their place in the frame, unless they are there.
     fn align(&mut self) -> &mut BlockBuf {
         if let Self::Plain(records) = self {
-            let mut block = BlockBuf::zeroed(FrameLayout::of(records.len()).len);
-            block.bytes_mut()[FRAME_HEADER_LEN..][..records.len()].copy_from_slice(records);
-            *self = Self::Aligned(block);
+            *self = Self::Aligned(BlockBuf::holding(records, FRAME_HEADER_LEN, FrameLayout::of(records.len()).len));
         }
         let Self::Aligned(block) = self else { unreachable!("it was just aligned") };
         block
@@ -313,7 +311,7 @@ pub(crate) fn base_frame(log_id: u64, before: Position) -> (BlockBuf, Position) 
 }
 
 /// The largest buffer that [`BatchBuilder::successor`] allocates in advance.
-const SUCCESSOR_LEN_MAX: usize = 1 << 20;
+const SUCCESSOR_LEN_MAX: usize = 4 << 20;
 
 /// Collects records into a [`Batch`].
 #[derive(Debug)]
