@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use zoo_core::ids::SessionId;
+use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::wire::error_code::ErrorCode;
 use zoo_core::wire::header::Xid;
 use zoo_core::wire::op::OpCode;
@@ -109,6 +109,11 @@ impl Client {
     /// The session's id, or [`SessionId::NONE`] before the first connection.
     pub fn session_id(&self) -> SessionId {
         self.shared.state().credentials.session
+    }
+
+    /// The newest transaction that a response has shown. After a [`sync`](Self::sync), that covers all earlier writes.
+    pub fn last_zxid(&self) -> Zxid {
+        self.shared.state().last_zxid
     }
 
     /// The session timeout that the server granted.

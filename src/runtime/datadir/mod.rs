@@ -14,6 +14,7 @@
 //! | `discard` | empties a member |
 //! | `apache`, `import`, `export` | compares with Apache's folder, imports it and fills it |
 //! | `timeline`, `upload` | `backup restore`, `recover`, and the admin command `restore` |
+//! | `standby` | `backup restore --follow` |
 //! | [`archived`] | the timelines of the archive that belong to this data |
 //! | `guard` | keeps Apache's folder from looking like the data |
 //! | `inquiry` | asks the store of an empty server whether it has an archive |
@@ -35,6 +36,7 @@ mod load;
 mod lock;
 mod record;
 mod rehearsal;
+mod standby;
 mod start;
 mod timeline;
 mod upkeep;
@@ -47,6 +49,7 @@ pub(crate) use load::{Timing, progress_log};
 pub(crate) use lock::Folder;
 pub use lock::{DataDir, Locked, Rules};
 pub use rehearsal::Rehearsal;
+pub use standby::{Position, Standby};
 pub(crate) use start::Opened;
 pub use timeline::{Contents, RecoverRequest, Stopped};
 pub(crate) use upkeep::Upkeep;

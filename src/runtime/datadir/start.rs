@@ -136,6 +136,7 @@ impl Locked<'_> {
         let core = self.dir.open_log(&mut folder, &recovered, timing.took)?;
         timing.took += clock::now().since(loaded_at);
         self.dir.remove_upload();
+        self.dir.end_standby();
         let last = Some(recovered.tree.view().zxid()).filter(|last| *last > Zxid::ZERO);
         if last.is_none() && standing == Standing::Vouched {
             layout.unguard()?;

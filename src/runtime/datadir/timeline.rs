@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::storage::epochs::Epochs;
@@ -43,6 +44,27 @@ pub struct Stopped<'a> {
     old: Replaced,
 }
 
+/// The locked folders of a restore that has begun.
+pub(super) struct Restoring<'a> {
+    pub(super) locked: Locked<'a>,
+    /// How far an earlier attempt has come.
+    pub(super) earlier: Option<Stage>,
+    /// The folders that did not exist.
+    missing: Vec<&'a Path>,
+}
+
+impl Restoring<'_> {
+    /// Leaves the folders as they were found. Nothing may have been installed.
+    pub(super) fn abandon(self) -> Result<(), Error> {
+        if self.earlier.is_none() {
+            record::end(&self.locked.dir.layout)?;
+            self.locked.vacate();
+            self.missing.into_iter().for_each(|folder| drop(fs::remove_dir(folder)));
+        }
+        Ok(())
+    }
+}
+
 impl DataDir {
     /// Writes the state that `load` returns into the empty folder, and returns the first zxid of the new timeline.
     /// `load` also returns the id of the archive's timeline, so that the server may continue that archive.
@@ -53,6 +75,28 @@ impl DataDir {
     /// # Errors
     /// The outer error is the folder's, and the inner one is from `load`.
     pub fn restore<E>(&self, load: impl FnOnce() -> Result<(State, u64), E>) -> Result<Result<Zxid, E>, Error> {
+        let restoring = self.begin_restore()?;
+        let (state, timeline_id) = match load() {
+            Ok(loaded) => loaded,
+            Err(error) => return restoring.abandon().map(|()| Err(error)),
+        };
+        let Restoring { locked, earlier, .. } = restoring;
+        let (origin, (mut stopped, _)) = (state.origin(), locked.read()?);
+        let resumed = match earlier {
+            Some(Stage::Done { source, first }) if source == origin.0 && first == stopped.last() => Some(first),
+            Some(Stage::Done { .. }) => return Err(Error::NotEmpty(self.layout.snapshots.clone())),
+            Some(Stage::Begun(plan)) if plan.origin == origin => stopped.resume(plan)?,
+            _ => None,
+        };
+        // The operator has emptied the folders for this restore, and not for a reset.
+        self.layout.orphaned_markers().iter().try_for_each(|marker| record::remove_marker(marker))?;
+        let first = resumed.map_or_else(|| stopped.begin(Intent::Restore, state), Ok)?;
+        archived::note(&self.layout.snapshots, timeline_id).map_err(cannot_be("written", self.layout.parents()[0]))?;
+        record::save(&self.layout, Intent::Restore(Stage::Done { source: origin.0, first }), None).map(|()| Ok(first))
+    }
+
+    /// Locks the folders, and keeps servers from starting with none of the data.
+    pub(super) fn begin_restore(&self) -> Result<Restoring<'_>, Error> {
         // Checking before the lock leaves even the lock file as it is.
         self.check_restorable()?;
         let folders = self.layout.own().into_iter().chain(self.layout.parents());
@@ -66,28 +110,7 @@ impl DataDir {
         if earlier.is_none() {
             record::save(&self.layout, Intent::Restore(Stage::Reading), None)?;
         }
-        let (state, timeline_id) = match load() {
-            Ok(loaded) => loaded,
-            Err(error) if earlier.is_some() => return Ok(Err(error)),
-            Err(error) => {
-                record::end(&self.layout)?;
-                locked.vacate();
-                missing.into_iter().for_each(|folder| drop(fs::remove_dir(folder)));
-                return Ok(Err(error));
-            }
-        };
-        let (origin, (mut stopped, _)) = (state.origin(), locked.read()?);
-        let resumed = match earlier {
-            Some(Stage::Done { source, first }) if source == origin.0 && first == stopped.last() => Some(first),
-            Some(Stage::Done { .. }) => return Err(Error::NotEmpty(self.layout.snapshots.clone())),
-            Some(Stage::Begun(plan)) if plan.origin == origin => stopped.resume(plan)?,
-            _ => None,
-        };
-        // The operator has emptied the folders for this restore, and not for a reset.
-        self.layout.orphaned_markers().iter().try_for_each(|marker| record::remove_marker(marker))?;
-        let first = resumed.map_or_else(|| stopped.begin(Intent::Restore, state), Ok)?;
-        archived::note(&self.layout.snapshots, timeline_id).map_err(cannot_be("written", self.layout.parents()[0]))?;
-        record::save(&self.layout, Intent::Restore(Stage::Done { source: origin.0, first }), None).map(|()| Ok(first))
+        Ok(Restoring { locked, earlier, missing })
     }
 
     /// Fails unless the folders have no data but that of an earlier attempt. Returns the stage of that attempt.

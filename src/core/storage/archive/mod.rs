@@ -11,6 +11,7 @@
 //! | `format`, `compressor` | the names and bytes of the objects |
 //! | `timeline`, `chain`, `snapshot` | reading a timeline, its log objects and its snapshots |
 //! | `load`, `verify` | the tree at a target; the check of a whole archive |
+//! | `follow` | keeping up with a timeline that is being written |
 //! | `times` | the transaction that a time stands for, although clocks step |
 //! | `source` | reading the server's own files |
 //! | `attach` | the rule that says which timeline a server's history continues |
@@ -23,6 +24,7 @@ mod chain;
 mod compressor;
 mod dispute;
 mod error;
+mod follow;
 mod format;
 mod keep;
 mod load;
@@ -40,6 +42,7 @@ mod verify;
 pub use archiver::{Archiver, Mode, Options, Status, spot_check};
 pub use attach::{Mark, Memory, own_timelines};
 pub use error::{ArchiveError, Dispute};
+pub use follow::Replayed;
 pub use format::Stamp;
 pub use keep::Period;
 pub use load::{Loaded, Target, load};

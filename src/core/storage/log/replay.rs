@@ -52,7 +52,10 @@ impl LogIndex {
 
     /// Like [`read_between`], but `take` also gets the position at which each piece starts within its segment. A later
     /// call with that `hint` skips the frames before it. A hint that is in another segment, or after `after`, is ignored.
-    pub(crate) fn read_between(
+    ///
+    /// # Errors
+    /// If a record is missing or the disk fails.
+    pub fn read_between(
         &self,
         disk: &mut dyn Disk,
         after: Zxid,
