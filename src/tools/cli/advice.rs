@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::StorageError;
@@ -13,7 +13,7 @@ use zoo_core::storage::intent::{Intent, Stage};
 use zoo_core::storage::startup::{Comparison, Refusal};
 use zoo_core::time::WallTime;
 use zoo_runtime::admin::iso_time;
-use zoo_runtime::datadir::{APACHE_FOLDER, Error, FOLDER, INITIALIZE, Layout};
+use zoo_runtime::datadir::{APACHE_FOLDER, Error, FOLDER, INITIALIZE, Layout, has_data};
 use zoo_runtime::os::fs::disk::OpenError;
 use zoo_runtime::os::net::listener::BindError;
 use zoo_runtime::server::node::StartError;
@@ -56,6 +56,19 @@ pub(super) fn start_failed(error: &StartError, config: &Config) -> Failure {
         }
         StartError::Data(error) => data_failed(error, config),
     }
+}
+
+/// The problem of a command that reads only this server's format.
+pub(super) const ONLY_OWN_FILES: &str = "this command cannot read Apache's files";
+
+/// Fails if `data_dir` has data, but only Apache's.
+pub(super) fn refuse_apache(data_dir: &Path) -> Result<(), Failure> {
+    let apache = data_dir.join(APACHE_FOLDER);
+    if has_data(&data_dir.join(FOLDER)) || !has_data(&apache) {
+        return Ok(());
+    }
+    let advice = "start this server once, or run `zoo-server import ZOO_CFG`; nothing was changed";
+    Err(Failure::new(EXIT_DATA, ONLY_OWN_FILES, Some(&apache.display()), Some(advice)))
 }
 
 /// Returns the message and exit code for a failed operation on the data directory.

@@ -15,6 +15,7 @@ use zoo_core::storage::retention::{RETAINED_MIN, plan_purge};
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 use zoo_runtime::server::unarchived;
 
+use super::advice::refuse_apache;
 use super::failure::Failure;
 use super::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::common::folder::LATER;
@@ -151,6 +152,7 @@ fn own_folder(dir: &Path) -> Result<PathBuf, Failure> {
     match fs::read_dir(&folder) {
         Ok(_) => Ok(folder),
         Err(error) => {
+            refuse_apache(dir)?;
             let advice = "name the folders of a server that has run, and run this as the server's user";
             Err(Failure::new(EXIT_DATA, format!("cannot read {}: {error}", folder.display()), None, Some(advice)))
         }

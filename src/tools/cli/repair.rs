@@ -142,7 +142,8 @@ fn cannot_open(error: Error, config: &Config) -> Failure {
         }
         Error::NoData => {
             let advice = "check dataDir and dataLogDir, and that they are mounted";
-            Failure::new(EXIT_DATA, "there is no data to repair", Some(&folders(config)), Some(advice))
+            let empty = Failure::new(EXIT_DATA, "there is no data to repair", Some(&folders(config)), Some(advice));
+            advice::refuse_apache(&config.folders.data_dir).err().unwrap_or(empty)
         }
         error => advice::data_failed(&error, config),
     }

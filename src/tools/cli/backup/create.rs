@@ -21,7 +21,7 @@ use zoo_runtime::os::{clock, process};
 use zoo_runtime::server::options::Options;
 
 use super::common::{failure, mebibytes, stamp_json, stamp_text};
-use crate::cli::advice::data_failed;
+use crate::cli::advice::{data_failed, refuse_apache};
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
@@ -70,6 +70,7 @@ pub(super) fn run(args: &CreateArgs) -> Result<ExitCode, Failure> {
         return Err(Failure::new(EXIT_CONFIG, "no store for the backup", None, Some(advice)));
     };
     options.data_dir().refuse_later().map_err(|error| data_failed(&error, &config))?;
+    refuse_apache(&config.folders.data_dir)?;
     check_log(&options)?;
     if !is_running(&options) {
         options.data_dir().check_is_current().map_err(|error| data_failed(&error, &config))?;

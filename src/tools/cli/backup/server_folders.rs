@@ -1,6 +1,6 @@
 //! Reads the past from a server's own snapshots and log, for `backup history` and `backup extract`. The server may be running.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use zoo_core::ids::Zxid;
 use zoo_core::storage::log::LogIndex;
@@ -12,16 +12,20 @@ use zoo_runtime::os::fs::live_folder::LiveFolder;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
 use super::common;
+use crate::cli::advice::ONLY_OWN_FILES;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
-use crate::common::folder::LATER;
+use crate::common::folder::{LATER, LogFile, SnapshotFile, Target};
+use crate::common::logging::print_error;
 use crate::common::output::Output;
-use crate::config;
+use crate::config::{self, APACHE_FOLDER};
 use crate::store::Location;
 
 const NO_CONFIG: &str =
     "This file was read as a zoo.cfg. Only `backup extract` reads a snapshot, whose file must be named snapshot.ZXID";
+
+const APACHE: &str = "`zoo-server log dump` prints their transactions, and `backup extract` reads a file snapshot.ZXID";
 
 /// Where a server keeps its files.
 pub(super) struct Folders {
@@ -33,14 +37,24 @@ impl Folders {
     /// The folders of the server whose zoo.cfg or dataDir is at `location`. `None` if that is an archive.
     pub(super) fn at(location: &Location, timeline: Option<u32>) -> Result<Option<Self>, Failure> {
         let Location::Folder(path) = location else { return Ok(None) };
-        let found = if path.is_file() {
+        let (own, apache) = if path.is_file() {
             let args = ConfigArgs { file: path.clone(), settings: Vec::new(), output: Output::default() };
             let (_, options) = configured(&args).map_err(|failure| failure.with_advice(NO_CONFIG))?;
-            Some(Self { snapshots: options.snapshot_folder, log: options.log_folder })
+            let apache = options.data_dir().layout.apache();
+            (Some((options.snapshot_folder, options.log_folder)), apache)
         } else {
             let folder = [config::folder(path), path.clone()].into_iter().find(|it| has_data(it));
-            folder.map(|folder| Self { snapshots: folder.clone(), log: folder })
+            (folder.map(|folder| (folder.clone(), folder)), [path.join(APACHE_FOLDER), path.clone()])
         };
+        let apache = apache.into_iter().find(|folder| has_apache_files(folder));
+        let has_own = own.as_ref().is_some_and(|(snapshots, log)| has_own_files(snapshots) || has_own_files(log));
+        if let Some(folder) = apache.as_ref().filter(|_| !has_own) {
+            return Err(Failure::new(EXIT_FAILED, ONLY_OWN_FILES, Some(&folder.display()), Some(APACHE)));
+        }
+        if let Some(folder) = apache {
+            print_error(format_args!("zoo-server: skipping Apache's files in {}; {APACHE}", folder.display()));
+        }
+        let found = own.map(|(snapshots, log)| Self { snapshots, log });
         if found.is_some() && timeline.is_some() {
             return Err(Failure::new(
                 EXIT_CONFIG,
@@ -65,6 +79,22 @@ impl Folders {
         let reach = index.reaches_back_to().ok_or_else(|| missing("the log", "this folder has no segment"))?;
         Ok(Files { apart, log, index, reach })
     }
+}
+
+/// For each log file and each snapshot in `folder`, whether it is Apache's.
+fn formats(folder: &Path) -> impl Iterator<Item = bool> {
+    let (target, mut disk) = (Target { folder: folder.to_owned(), file: None }, ReadOnlyFolder::uncached(folder));
+    let logs = target.logs(&mut disk).unwrap_or_default().into_iter().map(|it| matches!(it, LogFile::Apache(_)));
+    let snapshots = target.snapshots(&mut disk).unwrap_or_default();
+    logs.chain(snapshots.into_iter().map(|it| matches!(it, SnapshotFile::Apache(..))))
+}
+
+fn has_apache_files(folder: &Path) -> bool {
+    formats(folder).any(|is_apaches| is_apaches)
+}
+
+fn has_own_files(folder: &Path) -> bool {
+    formats(folder).any(|is_apaches| !is_apaches)
 }
 
 /// A server's files at one moment.

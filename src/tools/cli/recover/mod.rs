@@ -55,6 +55,9 @@ struct Recovery<'a> {
 impl<'a> Recovery<'a> {
     fn failed(&self, error: Error) -> Failure {
         let Error::NoData = error else { return advice::data_failed(&error, self.config) };
+        if let Err(failure) = advice::refuse_apache(&self.config.folders.data_dir) {
+            return failure;
+        }
         let advice = format!(
             "choose another survivor, or run `zoo-server backup restore`; if the data is in {APACHE_FOLDER}, run \
              `zoo-server import ZOO_CFG` first"

@@ -185,11 +185,12 @@ fn extract(archived: &View, log: Option<&Later<'_>>, args: &ExtractArgs, client:
         });
     }
     plan.conflicts.iter().for_each(|(path, it)| output.text(&format!("conflict {path}: {}\n", it.reason())));
-    let (servers, kept) = (args.servers.connect_string(), source.count_later(client, &plan));
-    let summary = summary(&plan, ephemerals, kept);
-    let print_json = || output.json.then(|| output.json(&to_json(&plan, args, archived.zxid(), ephemerals, kept)));
+    let (servers, kept) = (args.servers.connect_string(), source.later_znodes(client, &plan));
+    let summary = summary(&plan, ephemerals, kept.len());
+    let print_json = || output.json.then(|| output.json(&to_json(&plan, args, archived.zxid(), ephemerals, &kept)));
     if args.dry_run {
         plan.lines().for_each(|line| output.text(&format!("{line}\n")));
+        kept.iter().for_each(|path| output.text(&format!("keep {path} (it did not exist then)\n")));
         output.text(&format!("dry run, nothing was changed. On {servers}, it would {summary}\n"));
         print_json();
         return check_conflicts(&plan, "would not be restored", &servers);
@@ -218,7 +219,7 @@ fn summary(plan: &Plan<'_>, ephemerals: usize, later: usize) -> String {
     )
 }
 
-fn to_json(plan: &Plan<'_>, args: &ExtractArgs, zxid: Zxid, ephemerals: usize, later: usize) -> Value {
+fn to_json(plan: &Plan<'_>, args: &ExtractArgs, zxid: Zxid, ephemerals: usize, later: &[String]) -> Value {
     let conflict = |(path, conflict): &(&str, Conflict)| json!({ "path": path, "reason": conflict.reason() });
     json!({
         "zxid": zxid.to_string(),
@@ -229,7 +230,8 @@ fn to_json(plan: &Plan<'_>, args: &ExtractArgs, zxid: Zxid, ephemerals: usize, l
         "raised_counters": Vec::from_iter(plan.raised().map(|(path, to)| json!({ "path": path, "to": to }))),
         "conflicts": Vec::from_iter(plan.conflicts.iter().map(conflict)),
         "skipped_ephemerals": ephemerals,
-        "later_znodes": later,
+        "later_znodes": later.len(),
+        "kept": later,
     })
 }
 

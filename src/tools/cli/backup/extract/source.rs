@@ -6,6 +6,7 @@ use zoo_runtime::client::{Client, CreateMode, Stat, sequence_number};
 
 use super::later::Later;
 use crate::common::copy::{Conflict, Decision, Plan, Wanted, acl, is_same_znode, is_within};
+use crate::common::logging::print_error;
 
 /// Which of the znodes that exist in both trees, and differ, get their archived data and ACL back.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -93,14 +94,19 @@ impl<'a> Source<'a> {
         }
     }
 
-    /// Counts the live znodes that the archive lacks, without their descendants. The number only informs the operator, so
-    /// a list that cannot be read does not stop the command.
-    pub(super) fn count_later(&self, client: &Client, plan: &Plan<'_>) -> usize {
-        let count = |parent: &&str| {
-            let names = client.children(parent).unwrap_or_default();
+    /// The live znodes that the archive lacks, without their descendants. They only inform the operator, so a list that
+    /// cannot be read does not stop the command.
+    pub(super) fn later_znodes(&self, client: &Client, plan: &Plan<'_>) -> Vec<String> {
+        let mut later = Vec::new();
+        for parent in plan.with_other_children.iter().filter(|path| is_within(self.top, path)) {
+            let names = client.retry(|| client.children(parent)).unwrap_or_else(|error| {
+                print_error(format_args!("zoo-server: warning: later znodes may not be listed, because {error}"));
+                Vec::new()
+            });
             let paths = names.iter().map(|name| format!("{}/{name}", parent.trim_end_matches('/')));
-            paths.filter(|path| self.archived.znode(path).is_none()).count()
-        };
-        plan.with_other_children.iter().filter(|path| is_within(self.top, path)).map(count).sum()
+            later.extend(paths.filter(|path| self.archived.znode(path).is_none()));
+        }
+        later.sort_unstable();
+        later
     }
 }

@@ -55,6 +55,8 @@ impl Run {
 struct Since {
     time: Option<WallTime>,
     is_reached: bool,
+    /// The times of the first and the last transaction.
+    first: Option<WallTime>,
     last: Option<WallTime>,
     /// The sum of the clock's steps back. The transactions after them may be that much later than they say.
     behind: Duration,
@@ -64,6 +66,7 @@ struct Since {
 
 impl Since {
     fn add(&mut self, zxid: Zxid, time: WallTime) {
+        self.first.get_or_insert(time);
         let step = self.last.replace(time).map_or(Duration::ZERO, |last| last.since(time));
         self.behind = self.behind.saturating_add(step);
         self.is_reached |= self.time.is_none_or(|since| since.since(time) <= self.behind);
@@ -130,6 +133,16 @@ impl<'a> Changes<'a> {
     /// Whether a deletion may be missing, which a tree for [`Self::begin`] would show.
     pub(super) const fn needs_tree(&self) -> bool {
         self.unclear.is_some()
+    }
+
+    /// The time of the first transaction that was added.
+    pub(super) const fn first_time(&self) -> Option<WallTime> {
+        self.since.first
+    }
+
+    /// The source knows nothing from before `time`, so the summary must not name an earlier one.
+    pub(super) fn limit_claim(&mut self, time: WallTime) {
+        self.since.time = self.since.time.map(|since| since.max(time));
     }
 
     pub(super) fn listing(&self, view: &View) -> Listing {

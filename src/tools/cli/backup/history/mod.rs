@@ -86,7 +86,11 @@ fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError>
             found => (changes, notes) = found?,
         }
     }
-    notes.insert(0, format!("timeline {number} ends at {}", stamp_text(timeline.end())));
+    let (first, end) = (spans.iter().find_map(|span| span.from), timeline.end());
+    changes.limit_claim(first.unwrap_or(end).time);
+    let reach =
+        first.map_or_else(|| "has no snapshot".to_owned(), |first| format!("reaches from {}", stamp_text(first)));
+    notes.insert(0, format!("timeline {number} {reach}, and ends at {}", stamp_text(end)));
     if spans.len() > 1 || spans.iter().any(|span| span.from.is_none()) {
         notes.push("it has gaps, which `backup list` shows".to_owned());
     }
@@ -193,6 +197,9 @@ fn search_files<'a>(
     let mut changes = Changes::new(&args.path, args.since, args.values, args.output);
     changes.begin(from, tree);
     let last = files.records(from, |zxid, payload| changes.add(zxid, payload))?;
+    if from != Zxid::ZERO {
+        changes.limit_claim(changes.first_time().unwrap_or_else(clock::wall));
+    }
     let earlier =
         if from == Zxid::ZERO { "" } else { "; only an archive shows earlier changes, or what a restore has undone" };
     Ok((changes, format!("the server's files reach from {from} to {last}{earlier}")))
