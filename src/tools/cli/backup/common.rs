@@ -8,15 +8,17 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::archive::{self, ArchiveError, CLOCK_SKEW_MAX, Loaded, Stamp, Target};
 use zoo_core::storage::recovery::{self, Progress};
 use zoo_core::time::WallTime;
-use zoo_core::tree;
-use zoo_core::tree::ephemeral_type::OwnerOptions;
+use zoo_core::tree::ephemeral_type::{OwnerKind, OwnerOptions};
+use zoo_core::tree::{self, Tree, Znode};
+use zoo_core::wire::create_mode::CreateMode;
 use zoo_core::wire::op::OpCode;
+use zoo_core::wire::path;
 use zoo_core::wire::txn::{Txn, TxnRecord};
 use zoo_runtime::os::process::limits;
 use zoo_runtime::os::{clock, process};
 
-use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
+use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::logging::print_error;
 use crate::common::output::Output;
 use crate::common::progress::ProgressLine;
@@ -27,7 +29,7 @@ use crate::store::Location;
 const TIME_MAX: i64 = 253_402_300_799_999;
 
 /// A tree frees its replaced parts after this many transactions.
-pub(super) const BATCH_LEN: u32 = 1024;
+const BATCH_LEN: u32 = 1024;
 
 /// The state to take from an archive. The default is the newest.
 #[derive(Args, Clone, Debug)]
@@ -96,6 +98,28 @@ pub(super) fn tree_options() -> tree::Options {
     // Without extended types, a TTL znode would look like an ephemeral.
     let owners = OwnerOptions { extended_types: true, emulate_353: false };
     tree::Options { hash_seed: process::random(), owners, ..tree::Options::default() }
+}
+
+/// Call this after each transaction.
+pub(super) fn reclaim(tree: &mut Tree) {
+    if tree.view().zxid().counter().is_multiple_of(BATCH_LEN) {
+        tree.create_version();
+    }
+}
+
+/// The mode that creates a znode of this kind.
+pub(super) fn mode_of(znode: &Znode) -> CreateMode {
+    match znode.ttl_ms() {
+        Some(ttl_ms) => CreateMode::Ttl(ttl_ms),
+        None if znode.is_ephemeral() => CreateMode::Ephemeral,
+        None if znode.kind() == OwnerKind::Container => CreateMode::Container,
+        None => CreateMode::Persistent,
+    }
+}
+
+pub(super) fn check_path(top: &str) -> Result<(), Failure> {
+    let advice = Some("name a znode, such as /app");
+    path::validate(top).map_err(|error| Failure::new(EXIT_CONFIG, format!("{top}: {error}"), None, advice))
 }
 
 /// The transaction, or the parts of a `multi`. A `multi` with an error has changed nothing, and has none.

@@ -2,12 +2,15 @@
 
 pub(super) mod common;
 mod create;
+mod ensemble;
 mod extract;
 mod history;
 mod inspect;
 mod prune;
+mod reader;
 mod restore;
 mod server_folders;
+mod undo;
 
 use std::process::ExitCode;
 
@@ -33,6 +36,8 @@ pub(super) enum BackupCommand {
     Restore(restore::RestoreArgs),
     /// Bring a subtree back into a running ensemble, as ordinary writes.
     Extract(Box<extract::ExtractArgs>),
+    /// Revert the writes of one session, or of one line of the history, in a running ensemble.
+    Undo(Box<undo::UndoArgs>),
 }
 
 pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
@@ -44,5 +49,6 @@ pub(super) fn run(command: &BackupCommand) -> Result<ExitCode, Failure> {
         BackupCommand::History(args) => history::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Restore(args) => restore::run(args).map(|()| ExitCode::SUCCESS),
         BackupCommand::Extract(args) => extract::run(args).map(|()| ExitCode::SUCCESS),
+        BackupCommand::Undo(args) => undo::run(args).map(|()| ExitCode::SUCCESS),
     }
 }

@@ -29,6 +29,13 @@ pub(crate) struct Incomplete {
     pub(crate) error: Option<Error>,
 }
 
+impl Incomplete {
+    /// Whether further writes would fail too.
+    pub(crate) fn is_fatal(&self) -> bool {
+        self.error.as_ref().is_some_and(is_fatal)
+    }
+}
+
 /// A change that the servers refuse does not stop the others. A connection that is lost for long does, and so does the
 /// end of the session.
 pub(crate) fn apply(client: &Client, plan: &Plan<'_>) -> Result<(), Incomplete> {

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use zoo_core::pipeline::COUNTING_CHILD;
-use zoo_runtime::client::{Client, Error, Op, Stat};
+use zoo_runtime::client::{Client, Error, Op, Stat, sequence_number};
 
 use super::wanted::BATCH_BYTES_MAX;
 use crate::common::progress::ProgressLine;
@@ -21,6 +21,13 @@ pub(super) const COUNTED_MAX: i32 = 100_000_000;
 /// The number that the next sequential child of a live znode gets. The stat counts creations and deletions together.
 pub(crate) const fn counter_of(stat: &Stat) -> i32 {
     (stat.cversion.wrapping_add(stat.num_children).cast_unsigned() / 2).cast_signed()
+}
+
+/// The counter that a copy must get, or 0 if its `copied` children raise it. `children` are the names or paths of the original's.
+pub(crate) fn needed_counter<'a>(counter: i32, copied: usize, mut children: impl Iterator<Item = &'a str>) -> i32 {
+    // If the znode has never given out a number, nothing can collide while its children raise the counter.
+    let is_unused = usize::try_from(counter) == Ok(copied) && children.all(|it| sequence_number(it).is_none());
+    if is_unused { 0 } else { counter.max(0) }
 }
 
 pub(super) fn counting_child(parent: &str) -> String {

@@ -1,8 +1,9 @@
 //! Compares the wanted znodes with the live tree, and lists the writes.
 
 use std::cell::OnceCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use serde_json::{Value, json};
 use zoo_runtime::client::{AclList, Client, Error, Id, Perms, Stat};
 
 use super::acl;
@@ -18,6 +19,7 @@ pub(crate) enum Conflict {
     Ephemeral,
     Unreadable,
     Masked,
+    Undeletable,
 }
 
 impl Conflict {
@@ -27,8 +29,18 @@ impl Conflict {
             Self::Ephemeral => "it is an ephemeral znode of a live session",
             Self::Unreadable => "its ACL does not let this client compare it",
             Self::Masked => "the server hides the digests in its ACL",
+            Self::Undeletable => "an ACL does not let this client delete it",
         }
     }
+
+    /// Whether another login would help.
+    pub(crate) const fn lacks_right(self) -> bool {
+        matches!(self, Self::Unreadable | Self::Masked | Self::Undeletable)
+    }
+}
+
+pub(crate) fn conflicts_json(conflicts: &[(&str, Conflict)]) -> Value {
+    conflicts.iter().map(|(path, conflict)| json!({ "path": path, "reason": conflict.reason() })).collect()
 }
 
 /// What a command does about a [`Conflict`].
@@ -69,7 +81,16 @@ pub(crate) struct Plan<'a> {
     pub(crate) with_other_children: Vec<&'a str>,
 }
 
-impl Plan<'_> {
+impl<'a> Plan<'a> {
+    /// Adds conflicts. From now on, no znode with a conflict is created, or gets another counter.
+    pub(crate) fn add_conflicts(&mut self, conflicts: impl IntoIterator<Item = (&'a str, Conflict)>) {
+        self.conflicts.extend(conflicts);
+        let left: BTreeSet<_> = self.conflicts.iter().map(|(path, _)| *path).collect();
+        self.creates.retain(|it| !left.contains(it.wanted.path));
+        self.last_acls.retain(|(path, _, exists)| *exists || !left.contains(path));
+        self.counters.retain(|(path, _)| !left.contains(path));
+    }
+
     pub(crate) const fn created(&self) -> usize {
         self.creates.len()
     }
@@ -100,6 +121,16 @@ impl Plan<'_> {
         self.creates.iter().any(|it| it.wanted.counter > 0)
     }
 
+    /// The paths of the writes, by their kind.
+    pub(crate) fn to_json(&self) -> Value {
+        json!({
+            "created": Vec::from_iter(self.new_paths()),
+            "set": Vec::from_iter(self.new_data().map(|(path, _)| path)),
+            "set_acl": Vec::from_iter(self.new_acls()),
+            "raised_counters": Vec::from_iter(self.raised().map(|(path, to)| json!({ "path": path, "to": to }))),
+        })
+    }
+
     /// One line for each write, and then one for each counter.
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
         let sequence = |(path, to)| format!("sequence {path} (the next sequential child gets {to} or more)");
@@ -119,7 +150,7 @@ pub(crate) fn plan<'a>(
     wanted: impl Iterator<Item = Wanted<'a>>,
     on_existing: impl Fn(&Wanted<'_>, Option<&Stat>, Conflict) -> Decision,
 ) -> Result<Plan<'a>, Error> {
-    client.sync("/")?;
+    client.retry(|| client.sync("/"))?;
     let all: Vec<_> = wanted.collect();
     let lives = look_up_all(client, &all)?;
     // For each parent, how many of its wanted children exist.

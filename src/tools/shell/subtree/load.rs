@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::json;
 use zoo_core::wire::path;
 use zoo_runtime::client::{AclList, Client, CreateMode, Error};
 
@@ -45,13 +44,7 @@ pub(in crate::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<A
     let answer = Answer::of(top).field("created", created).field("changed", changed);
     if parsed.has("dry-run") {
         context.screen.remark(format!("Would create {}, and change {changed}", counted(created, "znode")));
-        let changes = json!({
-            "created": Vec::from_iter(plan.new_paths()),
-            "set": Vec::from_iter(plan.new_data().map(|(path, _)| path)),
-            "set_acl": Vec::from_iter(plan.new_acls()),
-            "raised_counters": Vec::from_iter(plan.raised().map(|(path, to)| json!({ "path": path, "to": to }))),
-        });
-        return Ok(plan.lines().fold(answer, Answer::line).field("changes", changes));
+        return Ok(plan.lines().fold(answer, Answer::line).field("changes", plan.to_json()));
     }
     let advise = |it: Failure| Failure { message: format!("{}\n{REPEAT}", it.message), ..it };
     until_signal(client, || apply(client, top, &plan).map_err(advise))?;

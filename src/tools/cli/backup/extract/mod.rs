@@ -14,26 +14,24 @@ use zoo_core::ids::Zxid;
 use zoo_core::storage::validate::validate;
 use zoo_core::tree::View;
 use zoo_core::wire::path;
-use zoo_core::wire::txn::TxnRecord;
-use zoo_runtime::client::{Client, Error, ErrorCode};
+use zoo_runtime::admin::wire::merged;
+use zoo_runtime::client::Client;
 
 use self::later::{Later, Mistake};
 use self::snapshot::Snapshot;
 use self::source::{Reset, Source};
 use super::common::{self, TargetArgs};
-use super::server_folders::{Folders, unreadable};
+use super::ensemble::{self, AUTHENTICATE};
+use super::reader::{Opened, ReadError, Reader, Start};
+use super::server_folders::Folders;
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::copy::{self, Conflict, Plan};
 use crate::common::logging::print_error;
 use crate::common::output::Output;
-use crate::common::progress::ProgressLine;
 use crate::common::units::counted;
 use crate::store::Location;
-
-const AUTHENTICATE: &str = "give the super user's credentials with --auth, and run the command again";
-const REPEAT: &str = "remove the cause, and run the command again; it continues where it has stopped";
 
 /// Options of `backup extract`.
 #[derive(Args, Clone, Debug)]
@@ -91,17 +89,12 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
         return Err(usage("the znodes in /zookeeper belong to the servers, and cannot be extracted"));
     }
     // Connect first, so that a wrong address shows before the archive is read.
-    let servers = args.servers.connect_string();
-    let builder = args.connect.credentials().map_err(|problem| usage(&problem))?.client(&servers);
-    let client = builder.connect().map_err(|error| failed(&error, args))?;
-    if client.exists("/").map_err(|error| failed(&error, args))?.is_none() {
-        return Err(Failure::new(EXIT_FAILED, "the chroot does not exist", Some(&servers), Some("create it first")));
-    }
+    let client = ensemble::connect(&args.servers.connect_string(), &args.connect)?;
     if let Some(snapshot) = Snapshot::at(&args.store) {
         return from_snapshot(snapshot, args, &client);
     }
     match Folders::at(&args.store, args.target.timeline)? {
-        Some(folders) => from_files(&folders, args, &client),
+        Some(folders) => from_files(folders, args, &client),
         None => from_archive(args, &client),
     }
 }
@@ -114,37 +107,16 @@ fn from_archive(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
     extract(archived, Some(&later.map_err(|error| common::failure(&args.store, &error))?), args, client)
 }
 
-fn from_files(folders: &Folders, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
+fn from_files(folders: Folders, args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
     let advice = "`zoo-server backup history` prints that option for each change";
     let unnamed =
         || Failure::new(EXIT_CONFIG, "a state in a server's files needs --to-zxid", Some(&args.store), Some(advice));
     let target = args.target.to_zxid.ok_or_else(unnamed)?;
-    let failed = |error| unreadable(&args.store, &error);
-    let mut files = folders.open(true).map_err(failed)?;
-    let mut tree = files.oldest_tree().map_err(failed)?;
-    let (first, mut line) = (tree.view().zxid(), ProgressLine::new());
-    let mut reached = first;
-    let replay = |zxid: Zxid, payload: &[u8]| {
-        line.show(|| format!("replaying: at {zxid}"));
-        if let Some(Ok(record)) = (zxid <= target).then(|| TxnRecord::decode(payload)) {
-            tree.apply(&record.header, &record.txn, &mut Vec::new());
-            if zxid.counter().is_multiple_of(common::BATCH_LEN) {
-                tree.create_version();
-            }
-            reached = zxid;
-        }
-    };
-    let last = files.records(first, replay).map_err(failed)?;
-    if reached != target {
-        let problem = format!("the server's files have no state at {target}; they reach from {first} to {last}");
-        let advice = "check the zxid. If a purge has removed that state, try another member's files, or an archive";
-        return Err(Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice)));
-    }
+    let failed = |error: ReadError| error.failure(&args.store);
+    let Opened { mut reader, tree, .. } = Reader::of_files(folders, Start::After(target)).map_err(failed)?;
     let (archived, mut later) = (tree.view(), Later::default());
     check_state(archived, args)?;
-    files.records(target, |zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(failed)?;
-    // The files of a long extraction would keep their disk space.
-    drop(files);
+    reader.read(|zxid, payload| later.add_record(archived, &args.path, zxid, payload)).map_err(failed)?;
     extract(archived, Some(&later), args, client)
 }
 
@@ -175,7 +147,7 @@ fn extract(archived: &View, log: Option<&Later<'_>>, args: &ExtractArgs, client:
     let source = Source { archived, later, top: &args.path, reset };
     let (wanted, ephemerals) = source.znodes();
     let plan = copy::plan(client, wanted.into_iter(), |it, live, conflict| source.decide(it.path, live, conflict));
-    let plan = plan.map_err(|error| failed(&error, args))?;
+    let plan = plan.map_err(|error| ensemble::failed(&error, &args.servers.connect_string()))?;
     if later.mistake.is_none() && plan.creates_counters() {
         print_error(if log.is_some() {
             "zoo-server: warning: the archive does not show the deletion. Sequence numbers from after its end may be given \
@@ -196,9 +168,7 @@ fn extract(archived: &View, log: Option<&Later<'_>>, args: &ExtractArgs, client:
         return check_conflicts(&plan, "would not be restored", &servers);
     }
     output.text(&format!("on {servers}, about to {summary}\n"));
-    copy::apply(client, &plan).map_err(|it| {
-        Failure::new(EXIT_FAILED, it.problem, Some(&servers), Some(it.error.as_ref().map_or(REPEAT, advice_for)))
-    })?;
+    copy::apply(client, &plan).map_err(|incomplete| ensemble::incomplete(incomplete, &servers))?;
     print_json();
     check_conflicts(&plan, "could not be restored; all other changes are made", &servers)?;
     output.text(&format!("extracted {} as of {}\n", args.path, archived.zxid()));
@@ -220,19 +190,15 @@ fn summary(plan: &Plan<'_>, ephemerals: usize, later: usize) -> String {
 }
 
 fn to_json(plan: &Plan<'_>, args: &ExtractArgs, zxid: Zxid, ephemerals: usize, later: &[String]) -> Value {
-    let conflict = |(path, conflict): &(&str, Conflict)| json!({ "path": path, "reason": conflict.reason() });
-    json!({
+    let result = json!({
         "zxid": zxid.to_string(),
         "dry_run": args.dry_run,
-        "created": Vec::from_iter(plan.new_paths()),
-        "set": Vec::from_iter(plan.new_data().map(|(path, _)| path)),
-        "set_acl": Vec::from_iter(plan.new_acls()),
-        "raised_counters": Vec::from_iter(plan.raised().map(|(path, to)| json!({ "path": path, "to": to }))),
-        "conflicts": Vec::from_iter(plan.conflicts.iter().map(conflict)),
+        "conflicts": copy::conflicts_json(&plan.conflicts),
         "skipped_ephemerals": ephemerals,
         "later_znodes": later.len(),
         "kept": later,
-    })
+    });
+    merged(result, &plan.to_json())
 }
 
 /// Checks that the state is consistent, and has the subtree.
@@ -250,20 +216,6 @@ fn check_state(archived: &View, args: &ExtractArgs) -> Result<(), Failure> {
     Err(Failure::new(EXIT_FAILED, problem, Some(&args.store), Some(advice)))
 }
 
-fn advice_for(error: &Error) -> &'static str {
-    match error.code() {
-        Some(ErrorCode::NO_AUTH | ErrorCode::AUTH_FAILED) => AUTHENTICATE,
-        Some(ErrorCode::NODE_EXISTS | ErrorCode::BAD_VERSION | ErrorCode::NO_NODE) => {
-            "another client has changed the subtree meanwhile; check with --dry-run, and run the command again"
-        }
-        _ => REPEAT,
-    }
-}
-
-fn failed(error: &Error, args: &ExtractArgs) -> Failure {
-    Failure::new(EXIT_FAILED, error, Some(&args.servers.connect_string()), Some(advice_for(error)))
-}
-
 fn check_conflicts(plan: &Plan<'_>, consequence: &str, servers: &str) -> Result<(), Failure> {
     let has = |is_kind: fn(Conflict) -> bool| plan.conflicts.iter().any(|(_, conflict)| is_kind(*conflict));
     let advice = if plan.conflicts.is_empty() {
@@ -271,7 +223,7 @@ fn check_conflicts(plan: &Plan<'_>, consequence: &str, servers: &str) -> Result<
     } else if has(|it| matches!(it, Conflict::Differs(_))) {
         "to compare them, extract into a copy, as with --server HOST:PORT/copy. --overwrite replaces their newer data, and \
          --only-missing accepts it"
-    } else if has(|it| it != Conflict::Ephemeral) {
+    } else if has(Conflict::lacks_right) {
         AUTHENTICATE
     } else {
         "run the command again when those sessions have ended, or accept their znodes with --only-missing"

@@ -1,11 +1,11 @@
 //! The archived znodes that come back, and the rule for those that exist.
 
-use zoo_core::tree::ephemeral_type::OwnerKind;
 use zoo_core::tree::{View, Znode};
-use zoo_runtime::client::{Client, CreateMode, Stat, sequence_number};
+use zoo_runtime::client::{Client, Stat};
 
 use super::later::Later;
-use crate::common::copy::{Conflict, Decision, Plan, Wanted, acl, is_same_znode, is_within};
+use crate::cli::backup::common::mode_of;
+use crate::common::copy::{Conflict, Decision, Plan, Wanted, acl, is_same_znode, is_within, needed_counter};
 use crate::common::logging::print_error;
 
 /// Which of the znodes that exist in both trees, and differ, get their archived data and ACL back.
@@ -57,19 +57,12 @@ impl<'a> Source<'a> {
     }
 
     fn wanted(&self, znode: &'a Znode, wanted_children: usize) -> Wanted<'a> {
-        let counter = self.later.counter(znode).max(0);
-        // If the znode has never given out a number, nothing can collide while its children raise the counter.
-        let is_unused = counter as usize == wanted_children && znode.children().all(|it| sequence_number(it).is_none());
         Wanted {
             path: znode.path(),
             data: znode.data(),
             acl: Some(acl::writable(&self.archived.acl(znode.acl_id()).list)),
-            mode: match znode.ttl_ms() {
-                Some(ttl_ms) => CreateMode::Ttl(ttl_ms),
-                None if znode.kind() == OwnerKind::Container => CreateMode::Container,
-                None => CreateMode::Persistent,
-            },
-            counter: if is_unused { 0 } else { counter },
+            mode: mode_of(znode),
+            counter: needed_counter(self.later.counter(znode), wanted_children, znode.children()),
         }
     }
 

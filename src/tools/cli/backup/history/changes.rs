@@ -15,7 +15,7 @@ use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use super::lifetimes::{Action, Cause, Lifetimes};
 use super::line::{Content, Line, State};
-use crate::cli::backup::common::{BATCH_LEN, operations, utc};
+use crate::cli::backup::common::{operations, reclaim, utc};
 use crate::common::copy::is_within;
 use crate::common::logging::print_error;
 use crate::common::output::Output;
@@ -23,6 +23,11 @@ use crate::common::progress::ProgressLine;
 
 /// A longer pause ends a run.
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+
+/// Whether a change at `time` is close enough to the `last` one of a run.
+pub(in crate::cli::backup) fn continues_run(last: WallTime, time: WallTime) -> bool {
+    time.since(last).max(last.since(time)) <= PAUSE_MAX
+}
 
 /// The znodes of the subtree in one state: the `czxid`, the `mzxid`, and the value if values are shown.
 pub(super) type Listing = BTreeMap<String, (Zxid, Zxid, Content)>;
@@ -198,9 +203,7 @@ impl<'a> Changes<'a> {
             }
             self.unclear = self.lifetimes.unclear.take().filter(|_| self.since.is_reached).or(self.unclear);
         }
-        if let Some(tree) = self.tree.as_mut().filter(|_| zxid.counter().is_multiple_of(BATCH_LEN)) {
-            tree.create_version();
-        }
+        self.tree.iter_mut().for_each(reclaim);
         self.at = zxid;
     }
 
@@ -216,7 +219,7 @@ impl<'a> Changes<'a> {
 
     fn join(&mut self, time: WallTime, action: Action, path: &str) {
         let (open, is_shown) = (self.open.get(&action).map(|it| &mut self.runs[*it]), self.since.is_reached);
-        if let Some(run) = open.filter(|run| time.since(run.times[1]).max(run.times[1].since(time)) <= PAUSE_MAX) {
+        if let Some(run) = open.filter(|run| continues_run(run.times[1], time)) {
             run.times[1] = time;
             run.count += 1;
             run.is_shown = is_shown;

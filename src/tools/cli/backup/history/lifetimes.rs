@@ -16,7 +16,7 @@ use crate::common::copy::is_within;
 /// Why a znode has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Cause {
+pub(in crate::cli::backup) enum Cause {
     Request,
     SessionExpired,
     SessionClosed,
@@ -53,15 +53,15 @@ impl Cause {
 
 /// Who has done what, and why.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Action {
-    pub(super) session: SessionId,
-    pub(super) verb: &'static str,
-    pub(super) cause: Cause,
+pub(in crate::cli::backup) struct Action {
+    pub(in crate::cli::backup) session: SessionId,
+    pub(in crate::cli::backup) verb: &'static str,
+    pub(in crate::cli::backup) cause: Cause,
 }
 
 /// The znodes of a subtree that a server may delete by itself.
 #[derive(Default)]
-pub(super) struct Lifetimes {
+pub(in crate::cli::backup) struct Lifetimes {
     owners: HashMap<String, SessionId>,
     ephemerals: HashMap<SessionId, BTreeSet<String>>,
     /// The containers and the znodes with a TTL.
@@ -76,7 +76,7 @@ pub(super) struct Lifetimes {
 
 impl Lifetimes {
     /// Begins after `zxid`. `view` is the state at that moment, or a later one.
-    pub(super) fn at(zxid: Zxid, view: Option<&View>, top: &str) -> Self {
+    pub(in crate::cli::backup) fn at(zxid: Zxid, view: Option<&View>, top: &str) -> Self {
         let Some(view) = view else {
             return Self { known_after: (zxid == Zxid::ZERO).then_some(zxid), ..Self::default() };
         };
@@ -93,7 +93,12 @@ impl Lifetimes {
     }
 
     /// Takes the next operation, which is no `multi`. Returns what it does, and to which paths within `top`.
-    pub(super) fn add(&mut self, top: &str, header: &TxnHeader, txn: &Txn<'_>) -> Option<(Action, Vec<String>)> {
+    pub(in crate::cli::backup) fn add(
+        &mut self,
+        top: &str,
+        header: &TxnHeader,
+        txn: &Txn<'_>,
+    ) -> Option<(Action, Vec<String>)> {
         let (verb, path) = match txn {
             Txn::Create(create) => ("create", &*create.path),
             Txn::Delete { path } => ("delete", &**path),

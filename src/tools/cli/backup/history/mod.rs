@@ -10,19 +10,17 @@ use zoo_core::storage::archive::{self, ArchiveError, Span, Stamp, Store, Target,
 use zoo_core::storage::{StorageError, recovery};
 use zoo_core::time::WallTime;
 use zoo_core::tree::Tree;
-use zoo_core::wire::path;
 use zoo_runtime::os::clock;
 
 use self::changes::Changes;
-use super::common::{self, failure, parse_time, stamp_text};
+pub(super) use self::changes::continues_run;
+pub(super) use self::lifetimes::{Action, Cause, Lifetimes};
+use super::common::{self, check_path, failure, parse_time, stamp_text};
+use super::reader;
 use super::server_folders::{Folders, unreadable};
-use crate::cli::EXIT_CONFIG;
 use crate::cli::failure::Failure;
 use crate::common::output::Output;
 use crate::store::Location;
-
-/// How far back the command looks by default, in milliseconds.
-const DAY_MS: i64 = 86_400_000;
 
 /// Options of `backup history`.
 #[derive(Args, Clone, Debug)]
@@ -56,9 +54,7 @@ pub(in crate::cli) struct HistoryArgs {
 }
 
 pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
-    path::validate(&args.path).map_err(|error| {
-        Failure::new(EXIT_CONFIG, format!("{}: {error}", args.path), None, Some("name a znode, such as /app"))
-    })?;
+    check_path(&args.path)?;
     match Folders::at(&args.store, args.timeline)? {
         Some(folders) => of_server(&folders, args).map_err(|error| unreadable(&args.store, &error)),
         None => of_archive(&*args.store.open(), args).map_err(|error| failure(&args.store, &error)),
@@ -71,11 +67,8 @@ fn recovery_options() -> recovery::Options {
 
 fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError> {
     let numbers = archive::timelines(store)?;
-    let number = args.timeline.or_else(|| numbers.last().copied());
-    let number = number.ok_or_else(|| ArchiveError::OutOfReach("the archive has no data yet".to_owned()))?;
-    let timeline = Timeline::read(store, number)?;
-    // The last transaction may have come from a clock that was ahead.
-    let since = args.since.unwrap_or_else(|| WallTime(timeline.end().time.min(clock::wall()).0.saturating_sub(DAY_MS)));
+    let timeline = reader::timeline(store, &numbers, args.timeline)?;
+    let (number, since) = (timeline.number(), args.since.unwrap_or_else(|| reader::default_since(&timeline)));
     let (start, spans) = (timeline.snapshot_before(store, since)?, timeline.spans(store)?);
     let earlier = numbers.iter().copied().rfind(|&other| other < number);
     let search = Search { store, timeline: &timeline, spans: &spans, earlier, start, since, args };
