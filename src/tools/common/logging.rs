@@ -194,7 +194,12 @@ static LOST_OUTPUT: OnceLock<io::Error> = OnceLock::new();
 /// Writes to standard output, and adds no newline. Control characters are escaped. An error is only noted, because a
 /// closed output must not stop the server.
 pub(crate) fn print_text(text: &str) {
-    print_unescaped(&terminal::lines(text));
+    try_print_text(text);
+}
+
+/// Like [`print_text`], for a command that would otherwise go on forever. Returns whether the text was taken.
+pub(crate) fn try_print_text(text: &str) -> bool {
+    print_unescaped(&terminal::lines(text))
 }
 
 /// Like [`print_text`], on a cleared terminal.
@@ -202,9 +207,12 @@ pub(crate) fn print_screen(text: &str) {
     print_unescaped(&format!("\x1b[H\x1b[2J{}", terminal::lines(text)));
 }
 
-fn print_unescaped(text: &str) {
+fn print_unescaped(text: &str) -> bool {
     let mut out = io::stdout().lock();
-    note_output(out.write_all(text.as_bytes()).and_then(|()| out.flush()));
+    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    let is_taken = written.is_ok();
+    note_output(written);
+    is_taken
 }
 
 /// Notes the result of a write to standard output. A reader that has closed its pipe wants no more, so nothing is lost.

@@ -1,8 +1,15 @@
 """Random writes of several clients, and ensembles whose leader crashes, for the tests of the commands that read the history."""
 
+import json
+import tempfile
+from pathlib import Path
+
 from tests.system.backup.helpers import archiving
 from tests.system.lib.client import OK, Client
+from tests.system.lib.commands import zoo_server
 from tests.system.lib.frames import OPEN, READ, Op, create_body, multi_body, path_version, set_acl_body, set_data_body
+from tests.system.lib.servers import spawn_child, zoo_binary
+from tests.system.lib.wait import WAIT_SECONDS_MAX, wait_for
 from tests.system.restore.archives import znodes
 
 EPHEMERAL, SEQUENTIAL = 1, 2
@@ -19,6 +26,8 @@ class Site:
         self.leader = ensemble.start()
         self.survivor = ensemble[self.leader % 3 + 1]
         self.servers = ",".join(ensemble[identity].address for identity in ensemble.ids)
+        assert Client(self.survivor).end()
+        wait_for("the archive has a snapshot", lambda: zoo_server("backup", "list", str(archive)).stdout.count("restorable from"))
 
     def crash_leader(self, *clients):
         """Returns the clients with new connections."""
@@ -55,3 +64,35 @@ def random_write(client, random, flags=(0,)):
     if kind == 1:
         request = Op.SET_ACL, set_acl_body(path, random.choice(ACLS), -1)
     return [path] if client.ask(*request).err == OK else []
+
+
+class Running:
+    """A command with `--json` that goes on until it is stopped."""
+
+    def __init__(self, cleanup, *words):
+        self._out, self._errors = (cleanup.enter_context(tempfile.NamedTemporaryFile("w+")) for _ in range(2))
+        self.process = spawn_child([zoo_binary(), *map(str, words), "--json"], stdout=self._out, stderr=self._errors)
+        cleanup.callback(self.kill)
+
+    def lines(self):
+        return [json.loads(line) for line in Path(self._out.name).read_text().split("\n")[:-1]]
+
+    def errors(self):
+        return Path(self._errors.name).read_text()
+
+    def wait(self, what, condition):
+        """Waits until `condition` holds for one of the lines."""
+
+        def is_met():
+            assert self.process.poll() is None, self.errors()
+            return any(map(condition, self.lines()))
+
+        wait_for(what, is_met)
+
+    def ends(self, code):
+        assert self.process.wait(WAIT_SECONDS_MAX) == code and "panicked" not in self.errors(), self.errors()
+        return self.errors()
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()

@@ -8,34 +8,30 @@ use std::time::Duration;
 use clap::Args;
 use serde_json::json;
 use zoo_core::ids::Zxid;
-use zoo_core::storage::StorageError;
 use zoo_core::storage::archive::{self, ArchiveError, Archiver, Committed, Memory, Mode, Source, Status};
 use zoo_core::time::Instant;
 use zoo_core::wire::trust::Trust;
-use zoo_runtime::admin::srvr::Srvr;
-use zoo_runtime::client::four_letter_command;
 use zoo_runtime::datadir::archived;
 use zoo_runtime::os::fs::disk::FolderLock;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 use zoo_runtime::os::{clock, process};
 use zoo_runtime::server::options::Options;
 
+use super::committed::{Extent, Port, extent, is_running};
 use super::common::{failure, mebibytes, stamp_json, stamp_text};
 use crate::cli::advice::{data_failed, refuse_apache};
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::common::connect::ConnectArgs;
-use crate::common::election::{self, Refuser};
+use crate::common::election;
 use crate::common::logging::print_error;
 use crate::common::progress::ProgressLine;
-use crate::config;
 use crate::store::Location;
 
 /// The command gives up after this many rounds in a row that write nothing.
 const FRUITLESS_ROUNDS_MAX: u32 = 5;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Options of `backup create`.
 #[derive(Args, Clone, Debug)]
@@ -139,20 +135,9 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
     let unusable = |problem: &dyn std::fmt::Display, advice| {
         Failure::new(EXIT_DATA, problem, Some(&options.log_folder.display()), Some(advice))
     };
-    let unreadable = |error: StorageError| unreadable(options, &error);
-    let shown = ask_server(args, options)?;
-    let mut log = ReadOnlyFolder::new(&options.log_folder);
-    let mut snapshots = ReadOnlyFolder::new(&options.snapshot_folder);
-    // A busy log seems to end in a torn write. But the start of an epoch is no record, so then only the log can tell.
-    let end = match shown.filter(|zxid| zxid.counter() > 0) {
-        Some(zxid) => zxid,
-        None => archive::end_of_files(&mut log, &mut snapshots).map_err(unreadable)?,
-    };
-    let (mut committed, mut trust) = (Committed { zxid: end, ..Committed::default() }, Trust::Complete);
-    if options.ensemble.is_some() {
-        (committed, trust) = Committed::of_member(&mut snapshots, end).map_err(unreadable)?;
-        committed.zxid = shown.map_or(committed.zxid, |shown| shown.min(end));
-    }
+    let port = is_running(options).then(|| Port::of(&args.config, &args.connect)).transpose()?;
+    let shown = port.map(|port| port.shown(election::WAIT_MAX)).transpose()?.flatten();
+    let Extent { committed, trust, end } = extent(options, shown).map_err(|error| unreadable(options, &error))?;
     if trust == Trust::Diverged && !args.new_timeline {
         let advice = "back up another member; to keep this member's history, use another store and --new-timeline";
         return Err(unusable(&"this member has diverged from its ensemble", advice));
@@ -165,34 +150,6 @@ fn find_committed(args: &CreateArgs, options: &Options) -> Result<(Committed, Zx
     }
     let end = if shown.is_some() { committed.zxid } else { end };
     Ok((committed, end))
-}
-
-/// The port alone would not show whose files these are.
-fn is_running(options: &Options) -> bool {
-    FolderLock::is_held(&options.log_folder)
-}
-
-/// The last zxid that the server has shown to clients. `None` if it is stopped, or does not serve.
-fn ask_server(args: &CreateArgs, options: &Options) -> Result<Option<Zxid>, Failure> {
-    if !is_running(options) {
-        return Ok(None);
-    }
-    let port = config::own_port(
-        &config::Source::File(args.config.file.clone()),
-        &config::environment(),
-        &args.config.settings,
-    )?;
-    let (host, credentials) = args.connect.for_own(&port).map_err(|it| Failure::new(EXIT_CONFIG, it, None, None))?;
-    let answer = election::outlast(
-        election::WAIT_MAX,
-        || four_letter_command(&host, "srvr", credentials.tls.as_ref(), ANSWER_TIME_MAX),
-        |answer| answer.as_ref().is_ok_and(|text| Refuser::from_srvr(text) == Refuser::Leaderless),
-    );
-    let answer = answer.map_err(|error| {
-        let problem = format!("cannot ask the running server at {host} what is committed: {error}");
-        Failure::new(EXIT_FAILED, problem, None, Some("wait until it has started, and run this on its machine"))
-    })?;
-    Ok(Srvr::parse(&answer).filter(|srvr| srvr.mode != "read-only").and_then(|srvr| srvr.zxid))
 }
 
 /// The servers' own store must keep its archive. Another one may be emptied before each run.

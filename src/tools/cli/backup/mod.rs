@@ -1,5 +1,6 @@
 //! `zoo-server backup`: writes, inspects and restores an archive.
 
+mod committed;
 pub(super) mod common;
 mod create;
 mod ensemble;

@@ -31,6 +31,8 @@ const APACHE: &str = "`zoo-server log dump` prints their transactions, and `back
 pub(super) struct Folders {
     snapshots: PathBuf,
     log: PathBuf,
+    /// The zoo.cfg, if the operator has named that.
+    config: Option<ConfigArgs>,
 }
 
 impl Folders {
@@ -41,21 +43,23 @@ impl Folders {
             let args = ConfigArgs { file: path.clone(), settings: Vec::new(), output: Output::default() };
             let (_, options) = configured(&args).map_err(|failure| failure.with_advice(NO_CONFIG))?;
             let apache = options.data_dir().layout.apache();
-            (Some((options.snapshot_folder, options.log_folder)), apache)
+            (Some(Self { snapshots: options.snapshot_folder, log: options.log_folder, config: Some(args) }), apache)
         } else {
             let folder = [config::folder(path), path.clone()].into_iter().find(|it| has_data(it));
-            (folder.map(|folder| (folder.clone(), folder)), [path.join(APACHE_FOLDER), path.clone()])
+            (
+                folder.map(|folder| Self { snapshots: folder.clone(), log: folder, config: None }),
+                [path.join(APACHE_FOLDER), path.clone()],
+            )
         };
         let apache = apache.into_iter().find(|folder| has_apache_files(folder));
-        let has_own = own.as_ref().is_some_and(|(snapshots, log)| has_own_files(snapshots) || has_own_files(log));
+        let has_own = own.as_ref().is_some_and(|it| has_own_files(&it.snapshots) || has_own_files(&it.log));
         if let Some(folder) = apache.as_ref().filter(|_| !has_own) {
             return Err(Failure::new(EXIT_FAILED, ONLY_OWN_FILES, Some(&folder.display()), Some(APACHE)));
         }
         if let Some(folder) = apache {
             print_error(format_args!("zoo-server: skipping Apache's files in {}; {APACHE}", folder.display()));
         }
-        let found = own.map(|(snapshots, log)| Self { snapshots, log });
-        if found.is_some() && timeline.is_some() {
+        if own.is_some() && timeline.is_some() {
             return Err(Failure::new(
                 EXIT_CONFIG,
                 "only an archive has timelines",
@@ -63,7 +67,11 @@ impl Folders {
                 Some("omit --timeline"),
             ));
         }
-        Ok(found)
+        Ok(own)
+    }
+
+    pub(super) const fn config(&self) -> Option<&ConfigArgs> {
+        self.config.as_ref()
     }
 
     /// Holds the files as they are now, so that a purge does not take them away.

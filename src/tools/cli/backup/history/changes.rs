@@ -14,7 +14,7 @@ use zoo_core::tree::{Tree, View};
 use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use super::lifetimes::{Action, Cause, Lifetimes};
-use super::line::{Content, Line, State};
+use super::line::{Attributes, Content, Line, Printer, State, Values};
 use crate::cli::backup::common::{operations, reclaim, utc};
 use crate::common::copy::is_within;
 use crate::common::logging::print_error;
@@ -45,13 +45,13 @@ struct Run {
 }
 
 impl Run {
-    fn print(&self, output: Output) {
+    fn print(&self, printer: &mut Printer) {
         let Self { action, before, times: [began, ended], paths: [first, last], count, .. } = self;
         let rest =
             format!(" ... {} ({count} changes in {:.1} s)", last.escape_debug(), ended.since(*began).as_secs_f64());
         let line = Line { time: *began, action: *action, path: first, before: *before };
-        let details = || json!({ "changes": count, "last_path": last, "last_time": utc(*ended) });
-        line.print(output, if *count > 1 { &rest } else { "" }, details);
+        let details = json!({ "changes": count, "last_path": last, "last_time": utc(*ended) });
+        line.print(printer, if *count > 1 { &rest } else { "" }, details);
     }
 }
 
@@ -91,7 +91,9 @@ pub(super) struct Changes<'a> {
     timeline: Option<u32>,
     lifetimes: Lifetimes,
     shows_values: bool,
-    output: Output,
+    printer: Printer,
+    /// The last position that was printed, while the changes are followed.
+    position: Option<Zxid>,
     /// The state at `at`, if values are shown.
     tree: Option<Tree>,
     /// In the order of their first changes.
@@ -113,7 +115,8 @@ impl<'a> Changes<'a> {
             timeline: None,
             lifetimes: Lifetimes::default(),
             shows_values,
-            output,
+            printer: Printer::new(output),
+            position: None,
             unclear: None,
             tree: None,
             runs: Vec::new(),
@@ -166,7 +169,7 @@ impl<'a> Changes<'a> {
         let mut show = |verb, path: &str, before: &Content, after: &Content| {
             let action = Action { session: SessionId::NONE, verb, cause };
             if self.shows_values {
-                self.print(at.time, action, path, [before, after], None);
+                self.print(at.time, action, path, &Values { old: before, new: after, zxid: None, znode: None });
             } else {
                 self.join(at.time, action, path);
             }
@@ -190,21 +193,43 @@ impl<'a> Changes<'a> {
         self.progress.show(|| format!("searching: at {zxid}"));
         // `backup verify` reports a record that is no transaction.
         if let Ok(record) = TxnRecord::decode(payload) {
-            self.since.add(zxid, record.header.time);
-            for (op, txn) in operations(&record) {
-                let header = TxnHeader { op, ..record.header };
-                let found = self.lifetimes.add(self.top, &header, txn);
-                if self.shows_values {
-                    self.apply(&header, txn, found.filter(|_| self.since.is_reached));
-                } else if let Some((action, paths)) = found {
-                    self.join_steps(action);
-                    paths.iter().for_each(|path| self.join(header.time, action, path));
-                }
-            }
-            self.unclear = self.lifetimes.unclear.take().filter(|_| self.since.is_reached).or(self.unclear);
+            self.take(&record);
         }
-        self.tree.iter_mut().for_each(reclaim);
         self.at = zxid;
+        self.printer.flush_if_full();
+    }
+
+    /// Like [`Self::add`], while the changes are followed.
+    pub(super) fn add_record(&mut self, record: &TxnRecord<'_>) {
+        self.take(record);
+        self.at = record.header.zxid;
+        if self.printer.is_full() {
+            self.show_position();
+        }
+    }
+
+    /// Prints all changes so far, and then the zxid from which to continue. Returns whether anyone still reads them.
+    pub(super) fn show_position(&mut self) -> bool {
+        if self.position.replace(self.at) != Some(self.at) {
+            self.printer.result("", &json!({ "item": "position", "zxid": self.at.to_string() }));
+        }
+        self.printer.flush()
+    }
+
+    fn take(&mut self, record: &TxnRecord<'_>) {
+        self.since.add(record.header.zxid, record.header.time);
+        for (op, txn) in operations(record) {
+            let header = TxnHeader { op, ..record.header };
+            let found = self.lifetimes.add(self.top, &header, txn);
+            if self.shows_values {
+                self.apply(&header, txn, found.filter(|_| self.since.is_reached));
+            } else if let Some((action, paths)) = found {
+                self.join_steps(action);
+                paths.iter().for_each(|path| self.join(header.time, action, path));
+            }
+        }
+        self.unclear = self.lifetimes.unclear.take().filter(|_| self.since.is_reached).or(self.unclear);
+        self.tree.iter_mut().for_each(reclaim);
     }
 
     /// At the end of a long close, gives its steps their cause.
@@ -235,23 +260,18 @@ impl<'a> Changes<'a> {
     fn apply(&mut self, header: &TxnHeader, txn: &Txn<'_>, found: Option<(Action, Vec<String>)>) {
         let Some(tree) = &mut self.tree else { return };
         let changed = || found.iter().flat_map(|(action, paths)| paths.iter().map(move |path| (*action, path)));
-        let values = |view: &View| Vec::from_iter(changed().map(|(action, path)| Content::of(view, action.verb, path)));
+        let look = |view: &View, verb, path: &str| (Content::of(view, verb, path), Attributes::of(view, path));
+        let values = |view: &View| Vec::from_iter(changed().map(|(action, path)| look(view, action.verb, path)));
         let before = values(tree.view());
         tree.apply(header, txn, &mut Vec::new());
-        for (((action, path), before), after) in changed().zip(before).zip(values(tree.view())) {
-            self.print(header.time, action, path, [&before, &after], Some(header.zxid));
+        for (((action, path), (old, was)), (new, is)) in changed().zip(before).zip(values(tree.view())) {
+            let values = Values { old: &old, new: &new, zxid: Some(header.zxid), znode: is.or(was) };
+            self.print(header.time, action, path, &values);
         }
     }
 
-    fn print(&mut self, time: WallTime, action: Action, path: &str, [old, new]: [&Content; 2], zxid: Option<Zxid>) {
-        let place = zxid.map(|zxid| format!("  zxid {zxid}")).unwrap_or_default();
-        let details =
-            || json!({ "old": old.to_json(), "new": new.to_json(), "zxid": zxid.map(|zxid| zxid.to_string()) });
-        Line { time, action, path, before: self.before() }.print(
-            self.output,
-            &format!("  {old} -> {new}{place}"),
-            details,
-        );
+    fn print(&mut self, time: WallTime, action: Action, path: &str, values: &Values<'_>) {
+        Line { time, action, path, before: self.before() }.print(&mut self.printer, values, values);
         self.printed += 1;
     }
 
@@ -266,7 +286,7 @@ impl<'a> Changes<'a> {
             print_error(format_args!("zoo-server: warning: the clock went back by {seconds:.3} s at {zxid}"));
         }
         self.runs.retain(|run| run.is_shown);
-        self.runs.iter().for_each(|run| run.print(self.output));
+        self.runs.iter().for_each(|run| run.print(&mut self.printer));
         let found = if self.runs.is_empty() && self.printed == 0 { "no change" } else { "no other change" };
         let since = self.since.time.map(|time| format!(" since {}", utc(time))).unwrap_or_default();
         let unclear = self.unclear.map(|zxid| {
@@ -276,7 +296,7 @@ impl<'a> Changes<'a> {
             "item": "summary", "since": self.since.time.map(utc), "reach": reach,
             "unlisted_ephemerals_until": self.unclear.map(|zxid| zxid.to_string()),
         });
-        self.output.result(&format!("{found}{since}{}; {reach}\n", unclear.unwrap_or_default()), &json);
+        self.printer.result(format!("{found}{since}{}; {reach}\n", unclear.unwrap_or_default()), &json);
     }
 }
 

@@ -1,6 +1,7 @@
 //! `zoo-server backup history`: shows how a subtree was changed, from an archive or from a server's own files.
 
 mod changes;
+mod follow;
 mod lifetimes;
 mod line;
 
@@ -19,7 +20,9 @@ use super::common::{self, check_path, failure, parse_time, stamp_text};
 use super::reader;
 use super::server_folders::{Folders, unreadable};
 use crate::cli::failure::Failure;
+use crate::common::connect::ConnectArgs;
 use crate::common::output::Output;
+use crate::common::units::parse_zxid;
 use crate::store::Location;
 
 /// Options of `backup history`.
@@ -31,7 +34,8 @@ a restore. To find some of these, the command loads a snapshot, which needs as m
 
 Examples:
   zoo-server backup history s3://bucket/zk /app
-  zoo-server backup history /var/lib/zookeeper /app/config --values")]
+  zoo-server backup history /var/lib/zookeeper /app/config --values
+  zoo-server backup history /etc/zookeeper/zoo.cfg /app --follow --json --after-zxid 0x3000001a2")]
 pub(in crate::cli) struct HistoryArgs {
     /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://. Or a server's dataDir or zoo.cfg; that server may be running.
     #[arg(value_name = "STORE")]
@@ -49,13 +53,22 @@ pub(in crate::cli) struct HistoryArgs {
     /// The timeline, as `backup list` shows it. Default: the last one.
     #[arg(long, value_name = "NUMBER")]
     timeline: Option<u32>,
+    /// Go on printing each committed change, as with --values. A gap or a restore ends the command with an error. It needs an archive or a zoo.cfg.
+    #[arg(long)]
+    follow: bool,
+    /// With --follow, begin after this transaction: the last position that an earlier run has printed.
+    #[arg(long, value_name = "ZXID", value_parser = parse_zxid, requires = "follow", conflicts_with = "since")]
+    after_zxid: Option<Zxid>,
     #[command(flatten)]
     output: Output,
+    #[command(flatten)]
+    connect: ConnectArgs,
 }
 
 pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     check_path(&args.path)?;
     match Folders::at(&args.store, args.timeline)? {
+        folders if args.follow => follow::run(args, folders.as_ref()),
         Some(folders) => of_server(&folders, args).map_err(|error| unreadable(&args.store, &error)),
         None => of_archive(&*args.store.open(), args).map_err(|error| failure(&args.store, &error)),
     }

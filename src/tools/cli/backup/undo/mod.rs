@@ -125,7 +125,7 @@ fn read<'a>(args: &'a UndoArgs, folders: Option<Folders>, live: Zxid) -> Result<
         Some(folders) => (Reader::of_files(folders, start), FILES_WAIT_MAX),
         None => (Reader::of_archive(args.store.open(), None, start), ARCHIVE_WAIT_MAX),
     };
-    let Opened { mut reader, tree, time } = opened.map_err(|error| error.failure(&args.store))?;
+    let Opened { mut reader, tree, time, .. } = opened.map_err(|error| error.failure(&args.store))?;
     let choice = args.session.map_or(Choice::NextLine, |session| Choice::Session { session, since: args.since });
     let (mut writes, mut waits_since) = (Writes::new(&args.path, choice, tree, time), None);
     loop {

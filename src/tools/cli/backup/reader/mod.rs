@@ -2,6 +2,8 @@
 //!
 //! It passes each transaction on exactly once. Where it cannot, as at a gap or after a restore, it fails.
 
+mod tail;
+
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +17,7 @@ use zoo_core::wire::jute::DecodeError;
 use zoo_core::wire::txn::TxnRecord;
 use zoo_runtime::os::clock;
 
+pub(super) use self::tail::Tail;
 use super::common;
 use super::server_folders::{Files, Folders, unreadable};
 use crate::cli::EXIT_FAILED;
@@ -40,6 +43,14 @@ pub(super) enum ReadError {
     NewTimeline { at: Zxid, later: u32 },
     #[error("the server's files have no state at {wanted}; they reach from {first} to {last}")]
     NoState { wanted: Zxid, first: Zxid, last: Zxid },
+    #[error("the server's log has a gap: it was purged up to {reach}, and the changes after {at} are missing")]
+    Purged { at: Zxid, reach: Zxid },
+    #[error("the server's log has a gap after {at}: a restore or a leader's snapshot has replaced its data at {reach}")]
+    Replaced { at: Zxid, reach: Zxid },
+    #[error("the server's log no longer has {0}, as after a restore or a discard")]
+    WentBack(Zxid),
+    #[error("this member has diverged from its ensemble, as after a restore of the others")]
+    Diverged,
     #[error("transaction {0} cannot be decoded: {1}")]
     Undecodable(Zxid, DecodeError),
 }
@@ -55,6 +66,9 @@ impl ReadError {
             Self::NewTimeline { .. } => "`zoo-server backup history` shows what the restore has changed",
             Self::NoState { .. } => {
                 "check the zxid. If a purge has removed that state, try another member's files, or an archive"
+            }
+            Self::Purged { .. } | Self::Replaced { .. } | Self::WentBack(_) | Self::Diverged => {
+                "unless there was a restore, continue with --after-zxid from another member's files, or from an archive"
             }
             Self::Undecodable(..) => "check with `zoo-server backup verify` or `zoo-server log verify`",
         };
@@ -88,6 +102,8 @@ pub(super) struct Opened {
     pub(super) tree: Tree,
     /// The time of that state, if the source has it.
     pub(super) time: Option<WallTime>,
+    /// The time that the [`Start`] stands for.
+    pub(super) since: Option<WallTime>,
 }
 
 pub(super) struct Reader {
@@ -104,25 +120,26 @@ enum Log {
     },
     /// The first read takes the files that the state came from.
     Files(Folders, Option<Box<Files>>),
+    Tail(Box<Tail>, Option<Box<Files>>),
 }
 
 impl Reader {
     pub(super) fn of_archive(store: Arc<dyn Store>, number: Option<u32>, start: Start) -> Result<Opened, ReadError> {
-        let (number, zxid) = match start {
-            Start::After(zxid) => (number, zxid),
+        let (number, zxid, since) = match start {
+            Start::After(zxid) => (number, zxid, None),
             Start::Since(since) => {
                 let timeline = timeline(&*store, &archive::timelines(&*store)?, number)?;
                 let spans = timeline.spans(&*store)?;
                 let mut firsts = spans.iter().filter_map(|span| span.from);
                 let first = firsts.clone().rfind(|first| since.is_none_or(|since| first.time <= since));
                 let first = first.or_else(|| firsts.next()).unwrap_or_default().zxid;
-                let snapshot = timeline.snapshot_before(&*store, since.unwrap_or_else(|| default_since(&timeline)))?;
-                (Some(timeline.number()), first.max(snapshot))
+                let since = since.unwrap_or_else(|| default_since(&timeline));
+                (Some(timeline.number()), first.max(timeline.snapshot_before(&*store, since)?), Some(since))
             }
         };
         let options = common::recovery_options(common::tree_options());
         let loaded = archive::load(&*store, number, Target::Zxid(zxid), &options, &mut common::progress())?;
-        Ok(Opened { reader: Self::after(store, &loaded)?, tree: loaded.tree, time: Some(loaded.last.time) })
+        Ok(Opened { reader: Self::after(store, &loaded)?, tree: loaded.tree, time: Some(loaded.last.time), since })
     }
 
     /// Continues a state from an archive.
@@ -136,13 +153,31 @@ impl Reader {
 
     /// The last writes in a member's files may be uncommitted.
     pub(super) fn of_files(folders: Folders, start: Start) -> Result<Opened, ReadError> {
-        let mut files = folders.open(true)?;
-        let tree = match start {
-            Start::After(zxid) => replay_to(&mut files, zxid)?,
-            Start::Since(_) => files.oldest_tree()?,
+        Self::open_files(folders.open(true)?, start, |files| Log::Files(folders, files))
+    }
+
+    /// Like [`Self::of_files`], but passes on only committed transactions, and is quick to find the new ones.
+    pub(super) fn of_tail(folders: &Folders, tail: Tail, start: Start) -> Result<Opened, ReadError> {
+        let files = folders.open(true)?;
+        match start {
+            Start::After(wanted) if wanted > tail.committed() => {
+                Err(ReadError::NoState { wanted, first: files.reach, last: tail.committed() })
+            }
+            _ => Self::open_files(files, start, |files| Log::Tail(Box::new(tail), files)),
+        }
+    }
+
+    fn open_files(
+        mut files: Files,
+        start: Start,
+        log: impl FnOnce(Option<Box<Files>>) -> Log,
+    ) -> Result<Opened, ReadError> {
+        let (tree, since) = match start {
+            Start::After(zxid) => (replay_to(&mut files, zxid)?, None),
+            Start::Since(since) => (files.oldest_tree()?, since),
         };
-        let reader = Self { at: tree.view().zxid(), log: Log::Files(folders, Some(Box::new(files))) };
-        Ok(Opened { reader, tree, time: None })
+        let reader = Self { at: tree.view().zxid(), log: log(Some(Box::new(files))) };
+        Ok(Opened { reader, tree, time: None, since })
     }
 
     pub(super) const fn at(&self) -> Zxid {
@@ -163,6 +198,10 @@ impl Reader {
                 let mut files = held.take().map_or_else(|| folders.open(false), |files| Ok(*files))?;
                 Ok(files.records(from, visit).map(drop)?)
             }
+            Log::Tail(tail, held) => match held.take() {
+                Some(files) => tail.read_held(*files, from, &mut visit),
+                None => tail.read(from, &mut visit),
+            },
         }
     }
 
