@@ -163,6 +163,14 @@ fn check_clock(target: Target, next: Option<Stamp>, now: WallTime) -> Result<(),
     }
 }
 
+pub(super) fn warn_of_digests(mismatches: (u64, Option<Zxid>)) {
+    if let (count @ 1.., Some(first)) = mismatches {
+        print_error(format_args!(
+            "zoo-server: warning: the tree's digest differs from that in {count} transactions, first in {first}"
+        ));
+    }
+}
+
 /// Loads a state with progress, and prints where it ends.
 pub(in crate::cli) fn load(
     store: &Location,
@@ -177,11 +185,7 @@ pub(in crate::cli) fn load(
     for problem in &loaded.skipped {
         print_error(format_args!("zoo-server: warning: used an older snapshot, because {problem}"));
     }
-    if let (count @ 1.., Some(first)) = loaded.digest_mismatches {
-        print_error(format_args!(
-            "zoo-server: warning: the tree's digest differs from that in {count} transactions, first in {first}"
-        ));
-    }
+    warn_of_digests(loaded.digest_mismatches);
     let next = match (loaded.next, target) {
         (Some(next), _) => format!("the first one left out is {}", stamp_text(next)),
         (None, Target::Time(_)) => {

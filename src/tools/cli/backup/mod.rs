@@ -11,6 +11,7 @@ mod prune;
 mod reader;
 mod restore;
 mod server_folders;
+mod standby;
 mod undo;
 
 use std::process::ExitCode;

@@ -1,15 +1,19 @@
 //! `zoo-server backup restore`: writes a state from an archive into an empty data folder, as a new timeline.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::{Value, json};
 use zoo_core::storage::archive::Loaded;
 use zoo_core::storage::timeline::State;
 
 use super::common::{self, TargetArgs};
+use super::standby;
 use crate::cli::advice::data_failed;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::sessions::SessionArgs;
+use crate::common::units::parse_timeout;
 use crate::store::Location;
 
 /// Options of `backup restore`.
@@ -21,7 +25,8 @@ clients may have seen writes that the restore undoes.
 
 Examples:
   zoo-server backup restore s3://bucket/zk zoo.cfg
-  zoo-server backup restore /backup/zk zoo.cfg --to-time 2026-12-18T20:00:00Z")]
+  zoo-server backup restore /backup/zk zoo.cfg --to-time 2026-12-18T20:00:00Z
+  zoo-server backup restore s3://bucket/zk zoo.cfg --follow")]
 pub(in crate::cli) struct RestoreArgs {
     /// The archive: a directory, or BUCKET/PREFIX after s3://, gs:// or az://.
     #[arg(value_name = "STORE")]
@@ -35,9 +40,20 @@ pub(in crate::cli) struct RestoreArgs {
 
     #[command(flatten)]
     sessions: SessionArgs,
+
+    /// Keep the folder current as a standby, and print its lag. To take over, stop the command with SIGTERM or Ctrl-C, and start the server.
+    #[arg(long, conflicts_with_all = ["to_time", "to_zxid", "timeline", "keep_sessions"])]
+    follow: bool,
+
+    /// With --follow, how often to write the whole tree to the folder if it has changed. A large tree is written less often.
+    #[arg(long, value_name = "DURATION", value_parser = parse_timeout, default_value = "10s", requires = "follow")]
+    interval: Duration,
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    if args.follow {
+        return standby::run(&args.store, &args.config, args.interval);
+    }
     let (config, options) = configured(&args.config)?;
     let (data_dir, output) = (options.data_dir(), args.config.output);
     let (mut summary, mut json) = (String::new(), Value::Null);
