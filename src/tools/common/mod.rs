@@ -13,6 +13,7 @@ mod log_limit;
 pub(crate) mod logging;
 pub(crate) mod output;
 pub(crate) mod parallel;
+pub(crate) mod past;
 pub(crate) mod progress;
 pub(crate) mod restart;
 pub(crate) mod secrets;

@@ -29,7 +29,8 @@ JSON: with --json, each command writes one line, an object with its name in \"co
   du                             path, subtrees: [{path, bytes, znodes, memory}]
   savetree; loadtree             path, znodes, ephemerals; path, created, changed
   loadtree --dry-run             also changes: {created, set, set_acl, raised_counters: [{path, to}]}
-  difftree                       differences: [{path, kinds: [only_first, only_second, data or acl]}]
+  loadtree --prune               also deleted, spared: [{path, reason}]; with --dry-run also changes.deleted, diffs, acl_diffs
+  difftree                       differences: [{path, kinds: [only_first, only_second, data or acl], diff, acl_diff}]
   lock; watch                    path, exit_code; path, after one line for each event, with -d also data, data_base64, stat
   listquota                      path, limits, used: {count, bytes, countHardLimit, byteHardLimit}
   config, reconfig               config, stat; config -c version, servers

@@ -135,8 +135,8 @@ pub(super) const COMMANDS: &[Command] = &[
     },
     Command {
         name: "difftree",
-        syntax: "[--no-acl] subtree subtree",
-        options: &[flag("no-acl")],
+        syntax: "[--no-acl] [--brief] [--timeline n] subtree subtree",
+        options: &[flag("no-acl"), flag("brief"), value("timeline")],
         words: 2..=2,
         run: subtree::diff,
     },
@@ -176,8 +176,8 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "listquota", syntax: "path", options: &[], words: 1..=1, run: quota::list },
     Command {
         name: "loadtree",
-        syntax: "[--overwrite|--only-missing] [--no-acl] [--dry-run] file path",
-        options: &[flag("overwrite"), flag("only-missing"), flag("no-acl"), flag("dry-run")],
+        syntax: "[--overwrite|--only-missing|--prune] [--no-acl] [--dry-run] file path",
+        options: &[flag("overwrite"), flag("only-missing"), flag("prune"), flag("no-acl"), flag("dry-run")],
         words: 2..=2,
         run: subtree::load,
     },

@@ -27,9 +27,14 @@ empty data, and ACLs that a file does not record are not compared. Each subtree 
   /PATH               on the servers of this session
   HOST:PORT,.../PATH  on other servers, with the shell's options for TLS and login
   file:NAME           a file from savetree; file:- is standard input
+  archive:STORE@WHEN/PATH
+                      in an archive. WHEN is a time such as 10m or 2026-12-18T20:00:00Z, a zxid such as 0x1f, or newest
 It prints - for a znode that only the first has, + for one that only the second has, and ~ for one that differs.
+Below that comes a unified diff of its data and its ACL.
 The exit code is 0 if they are equal, 1 if they differ, and 2 after an error.
-  --no-acl  compare only the data",
+  --no-acl      compare only the data
+  --brief       print no values
+  --timeline N  the timeline of the archive, if several cover the time",
     ),
     (
         "du",
@@ -70,10 +75,12 @@ the most memory comes last. As in the server's memory quota, that is the data, t
     ("listquota", "Prints the quota of a znode, and its usage."),
     (
         "loadtree",
-        "Creates the znodes of a file from savetree at this path; - is standard input. It deletes nothing.
+        "Creates the znodes of a file from savetree at this path; - is standard input. Only --prune deletes any.
 It writes nothing if the file has an error, or if a znode exists with other data or another ACL.
   --overwrite     give such znodes the data and the ACL from the file
   --only-missing  leave such znodes as they are, but raise their sequence counters
+  --prune         like --overwrite, and then delete the znodes that the file lacks. It spares ephemeral ones, and those that
+                  change meanwhile. The exit code is 1 if a persistent one stays. A dry run also shows the values
   --no-acl        ignore the file's ACLs; new znodes are open to everyone
   --dry-run       print the changes, and make none",
     ),

@@ -149,7 +149,7 @@ def test_a_copy_keeps_data_acls_and_counters(server, start_server, tmp_path):
 
     script(other, "set /new/copy/empty x", "setAcl /new/copy/null world:anyone:rwa", "delete /new/copy/binary")
     differences = "- /binary\n~ /empty (data)\n~ /null (acl)\n+ /queue/n0000000003\n"
-    assert shell(other, *alice, "difftree", f"file:{file}", "/new/copy", code=1).stdout == differences
+    assert shell(other, *alice, "difftree", "--brief", f"file:{file}", "/new/copy", code=1).stdout == differences
     assert "/new/copy/empty: it has other data" in shell(other, "loadtree", file, "/new/copy", code=1).stderr
     assert not copy.exists("/new/copy/binary")
     shell(other, "loadtree", "--only-missing", file, "/new/copy")
@@ -170,7 +170,7 @@ def test_what_a_file_does_not_record_is_no_difference(server):
     for sides in ("file:-", "/top"), ("/top", "file:-"):
         assert "not compared" in shell(server, "difftree", *sides, input=saved).stderr
     partly = document({"path": "/z", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]})
-    assert shell(server, "--auth", "digest:alice:secret", "difftree", "file:-", "/top", input=partly, code=1).stdout == "~ /z (acl)\n"
+    assert shell(server, "--auth", "digest:alice:secret", "difftree", "--brief", "file:-", "/top", input=partly, code=1).stdout == "~ /z (acl)\n"
 
 
 def test_a_bad_file_writes_nothing(server):

@@ -18,7 +18,7 @@ use zoo_runtime::os::{clock, process};
 use zoo_runtime::server::options::Options;
 
 use super::committed::{Extent, Port, extent, is_running};
-use super::common::{failure, mebibytes, stamp_json, stamp_text};
+use super::common::{failure, stamp_json};
 use crate::cli::advice::{data_failed, refuse_apache};
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
@@ -26,6 +26,7 @@ use crate::cli::{EXIT_CONFIG, EXIT_DATA, EXIT_FAILED};
 use crate::common::connect::ConnectArgs;
 use crate::common::election;
 use crate::common::logging::print_error;
+use crate::common::past::{mebibytes, stamp_text};
 use crate::common::progress::ProgressLine;
 use crate::store::Location;
 

@@ -10,10 +10,11 @@ use zoo_core::storage::archive::{self, ArchiveError, Period, Span, Store, Timeli
 use zoo_core::tree;
 use zoo_runtime::os::process;
 
-use super::common::{failure, mebibytes, recovery_options, stamp_json, stamp_text};
+use super::common::{failure, stamp_json};
 use crate::cli::failure::Failure;
 use crate::cli::{EXIT_DATA, EXIT_FAILED};
 use crate::common::logging::print_text;
+use crate::common::past::{mebibytes, recovery_options, stamp_text};
 use crate::common::progress::ProgressLine;
 use crate::store::Location;
 

@@ -8,9 +8,10 @@ use zoo_core::storage::archive::{self, ArchiveError, Keep, Period, Retention, St
 use zoo_core::time::WallTime;
 use zoo_runtime::os::clock;
 
-use super::common::{failure, mebibytes, parse_time, progress, recovery_options, stamp_json, stamp_text, tree_options};
+use super::common::{failure, stamp_json};
 use crate::cli::failure::Failure;
 use crate::common::output::Output;
+use crate::common::past::{mebibytes, parse_time, progress, recovery_options, stamp_text, tree_options};
 use crate::common::progress::ProgressLine;
 use crate::common::units::parse_duration;
 use crate::store::Location;

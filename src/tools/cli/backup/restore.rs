@@ -13,12 +13,16 @@ use crate::cli::advice::data_failed;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::cli::sessions::SessionArgs;
+use crate::common::past::parse_absolute_time;
 use crate::common::units::parse_timeout;
 use crate::store::Location;
 
+const TO_TIME: &str = "Take the state at this time, such as 2026-12-18T20:00:00Z or 2026-12-18T21:00:00.250+01:00";
+
 /// Options of `backup restore`.
 #[derive(Args, Clone, Debug)]
-#[command(after_help = "\
+// Each member, and each repetition, would take another state for a time such as 10m.
+#[command(mut_arg("to_time", |arg| arg.value_parser(parse_absolute_time).help(TO_TIME)), after_help = "\
 The server must be stopped, and its folders zoo-1 must be empty. In an ensemble, run the same command on every member \
 before you start any of them. The members and all other settings come from zoo.cfg. All sessions end, because their \
 clients may have seen writes that the restore undoes.

@@ -11,7 +11,6 @@ use zoo_runtime::datadir::has_data;
 use zoo_runtime::os::fs::live_folder::LiveFolder;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
-use super::common;
 use crate::cli::advice::ONLY_OWN_FILES;
 use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
@@ -19,6 +18,7 @@ use crate::cli::{EXIT_CONFIG, EXIT_FAILED};
 use crate::common::folder::{LATER, LogFile, SnapshotFile, Target};
 use crate::common::logging::print_error;
 use crate::common::output::Output;
+use crate::common::past;
 use crate::config::{self, APACHE_FOLDER};
 use crate::store::Location;
 
@@ -119,16 +119,16 @@ impl Files {
     /// The oldest exact state from which the log continues.
     pub(super) fn oldest_tree(&mut self) -> Result<Tree, StorageError> {
         if self.reach == Zxid::ZERO {
-            return Ok(Tree::new(common::tree_options()));
+            return Ok(Tree::new(past::tree_options()));
         }
         let (snapshots, options) =
-            (self.apart.as_mut().unwrap_or(&mut self.log), common::recovery_options(common::tree_options()));
+            (self.apart.as_mut().unwrap_or(&mut self.log), past::recovery_options(past::tree_options()));
         let mut found = Err(missing("a snapshot", "the log continues from none in this folder"));
         for zxid in dump::snapshots(snapshots)?.into_iter().filter(|zxid| *zxid >= self.reach) {
             if SnapshotReader::is_fuzzy(snapshots, zxid)? {
                 continue;
             }
-            found = recovery::load(snapshots, zxid, &options, &mut common::progress());
+            found = recovery::load(snapshots, zxid, &options, &mut past::progress());
             if found.is_ok() {
                 break;
             }

@@ -10,8 +10,9 @@ use zoo_runtime::datadir::Contents;
 
 use super::members::NewMembers;
 use crate::cli::args::RecoverArgs;
-use crate::cli::backup::common::{stamp_json, stamp_text, utc};
+use crate::cli::backup::common::stamp_json;
 use crate::cli::configure::ConfigArgs;
+use crate::common::past::{stamp_text, utc};
 use crate::config::Config;
 use crate::store::Location;
 

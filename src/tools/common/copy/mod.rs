@@ -17,7 +17,7 @@ mod wanted;
 pub(crate) use apply::{Incomplete, apply, is_fatal};
 pub(crate) use counter::{counter_of, needed_counter};
 pub(crate) use live::is_same_znode;
-pub(crate) use plan::{Conflict, Decision, Plan, conflicts_json, plan};
+pub(crate) use plan::{Conflict, Decision, Plan, Step, conflicts_json, plan};
 pub(crate) use probe::check;
 pub(crate) use refusal::{Refusal, listed};
 pub(crate) use removal::{Removal, all_conflicts};

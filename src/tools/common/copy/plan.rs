@@ -133,12 +133,26 @@ impl<'a> Plan<'a> {
 
     /// One line for each write, and then one for each counter.
     pub(crate) fn lines(&self) -> impl Iterator<Item = String> {
-        let sequence = |(path, to)| format!("sequence {path} (the next sequential child gets {to} or more)");
-        (self.creates.iter().map(|it| format!("create {} ({} bytes)", it.wanted.path, it.wanted.bytes().len())))
-            .chain(self.new_data().map(|(path, len)| format!("set {path} ({len} bytes)")))
-            .chain(self.new_acls().map(|path| format!("setAcl {path}")))
-            .chain(self.raised().map(sequence))
+        self.steps().map(|(.., line)| line)
     }
+
+    /// Like [`Self::lines`], with what each changes, and its path.
+    pub(crate) fn steps(&self) -> impl Iterator<Item = (Step, &str, String)> {
+        let created = self.creates.iter().map(|it| (it.wanted.path, it.wanted.bytes().len()));
+        let sequence = |path, to| format!("sequence {path} (the next sequential child gets {to} or more)");
+        (created.map(|(path, len)| (Step::Data, path, format!("create {path} ({len} bytes)"))))
+            .chain(self.new_data().map(|(path, len)| (Step::Data, path, format!("set {path} ({len} bytes)"))))
+            .chain(self.new_acls().map(|path| (Step::Acl, path, format!("setAcl {path}"))))
+            .chain(self.raised().map(move |(path, to)| (Step::Counter, path, sequence(path, to))))
+    }
+}
+
+/// The part of a znode that a write changes.
+#[derive(Clone, Copy)]
+pub(crate) enum Step {
+    Data,
+    Acl,
+    Counter,
 }
 
 /// Plans the writes. `wanted` has parents before their children. `on_existing` gets the stat if the server shows it.

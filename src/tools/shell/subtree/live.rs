@@ -6,6 +6,7 @@ use zoo_core::ids::SessionId;
 use zoo_runtime::client::walk::{Order, Plan};
 use zoo_runtime::client::{AclList, Client, Stat};
 
+use super::below;
 use super::file::{Subtree, Znode};
 use crate::common::copy::acl::is_masked;
 use crate::common::copy::{counter_of, parent};
@@ -29,8 +30,7 @@ pub(super) fn read(client: &Client, top: &str, has_acl: bool) -> Result<(Subtree
             return Err(format!("The server hides the digests in the ACL of {path}. {advice}").into());
         }
         let acl = visit.acl.map(|(entries, _)| AclList::from_entries(entries.iter()));
-        let below = if path == top { "/" } else { &path[top.trim_end_matches('/').len()..] };
-        subtree.insert(below.to_owned(), Znode { data: visit.data, acl, counter: counter_of(&stat) });
+        subtree.insert(below(top, &path).to_owned(), Znode { data: visit.data, acl, counter: counter_of(&stat) });
         Ok(())
     })?;
     drop_implied_counters(&mut subtree);

@@ -6,8 +6,9 @@ use zoo_core::wire::path;
 use zoo_runtime::client::{AclList, Client, CreateMode, Error};
 
 use super::file::{Subtree, Znode};
+use super::prune::Prune;
 use super::read_file;
-use crate::common::copy::{self, Conflict, Decision, Plan, Refusal, Wanted, is_within, listed, parent};
+use crate::common::copy::{self, Conflict, Decision, Plan, Refusal, Removal, Wanted, is_within, listed, parent};
 use crate::common::units::counted;
 use crate::shell::answer::Answer;
 use crate::shell::context::Context;
@@ -29,27 +30,59 @@ enum Existing {
 
 pub(in crate::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let ([name, top], client) = (parsed.exactly()?, context.client);
-    let existing = match (parsed.has("overwrite"), parsed.has("only-missing")) {
-        (true, true) => return Err("--overwrite cannot be combined with --only-missing".into()),
-        (true, false) => Existing::Overwrite,
-        (false, true) => Existing::Keep,
-        (false, false) => Existing::Refuse,
+    let is_dry_run = parsed.has("dry-run");
+    let existing = match (["overwrite", "prune"].into_iter().find(|name| parsed.has(name)), parsed.has("only-missing"))
+    {
+        (Some(name), true) => return Err(format!("--{name} cannot be combined with --only-missing").into()),
+        (Some(_), false) => Existing::Overwrite,
+        (None, true) => Existing::Keep,
+        (None, false) => Existing::Refuse,
     };
     path::validate(top).map_err(|error| error.to_string())?;
     let subtree = place(read_file(context, name)?, top, !parsed.has("no-acl"));
-    let plan = checked_plan(client, &subtree, existing);
-    let plan = plan.map_err(|it| Failure { message: format!("{}\nNothing was written.", it.message), ..it })?;
+    let prune = parsed.has("prune").then(|| Prune::plan(client, top, &subtree, is_dry_run)).transpose();
+    let planned = prune.and_then(|prune| Ok((checked_plan(client, &subtree, existing)?, prune)));
+    let (plan, mut prune) =
+        planned.map_err(|it| Failure { message: format!("{}\nNothing was written.", it.message), ..it })?;
     let changed: BTreeSet<_> = plan.new_data().map(|(path, _)| path).chain(plan.new_acls()).collect();
-    let (created, changed) = (plan.created(), changed.len());
-    let answer = Answer::of(top).field("created", created).field("changed", changed);
-    if parsed.has("dry-run") {
-        context.screen.remark(format!("Would create {}, and change {changed}", counted(created, "znode")));
-        return Ok(plan.lines().fold(answer, Answer::line).field("changes", plan.to_json()));
+    let (created, changed) = (counted(plan.created(), "znode"), changed.len());
+    let answer = Answer::of(top).field("created", plan.created()).field("changed", changed);
+    if !is_dry_run {
+        let advise = |it: Failure| Failure { message: format!("{}\n{REPEAT}", it.message), ..it };
+        until_signal(client, || apply(client, top, &plan, prune.as_mut().map(|it| &mut it.removal)).map_err(advise))?;
     }
-    let advise = |it: Failure| Failure { message: format!("{}\n{REPEAT}", it.message), ..it };
-    until_signal(client, || apply(client, top, &plan).map_err(advise))?;
-    context.screen.notice(format!("Created {}, and changed {changed}", counted(created, "znode")));
-    Ok(answer)
+    match (prune, is_dry_run) {
+        (None, true) => {
+            context.screen.remark(format!("Would create {created}, and change {changed}"));
+            Ok(plan.lines().fold(answer, Answer::line).field("changes", plan.to_json()))
+        }
+        (None, false) => {
+            context.screen.notice(format!("Created {created}, and changed {changed}"));
+            Ok(answer)
+        }
+        (Some(prune), true) => {
+            let deleted = Vec::from_iter(prune.removal.paths());
+            context.screen.remark(format!("Would create {created}, change {changed}, and delete {}", deleted.len()));
+            let mut changes = plan.to_json();
+            changes["deleted"] = deleted.into();
+            Ok(with_spared(prune.show(answer, &plan, &subtree).field("changes", changes), &prune))
+        }
+        (Some(prune), false) => {
+            context
+                .screen
+                .notice(format!("Created {created}, changed {changed}, and deleted {}", prune.removal.paths().len()));
+            Ok(with_spared(answer, &prune))
+        }
+    }
+}
+
+/// Names the znodes that stay although the file lacks them. Only ephemeral ones leave the subtree equal to the file.
+fn with_spared(answer: Answer, Prune { removal, ephemerals, .. }: &Prune) -> Answer {
+    let others = removal.conflicts.iter().map(|(path, conflict)| (path.as_str(), *conflict));
+    let spared = Vec::from_iter(ephemerals.iter().map(|path| (path.as_str(), Conflict::Ephemeral)).chain(others));
+    let answer = spared.iter().fold(answer, |answer, (path, it)| answer.line(format!("spare {path}: {}", it.reason())));
+    let answer = answer.field("deleted", removal.paths().len()).field("spared", copy::conflicts_json(&spared));
+    answer.exit(u8::from(!removal.conflicts.is_empty()))
 }
 
 /// Gives the znodes their paths in the live tree.
@@ -93,10 +126,12 @@ fn checked_plan<'a>(client: &Client, subtree: &'a Subtree, existing: Existing) -
     }
 }
 
-fn apply(client: &Client, top: &str, plan: &Plan<'_>) -> Result<(), Failure> {
+fn apply(client: &Client, top: &str, plan: &Plan<'_>, removal: Option<&mut Removal>) -> Result<(), Failure> {
     if let Some(parent) = parent(top) {
         client.retry(|| client.create_all(parent))?;
     }
+    // The znodes that the new ones replace stay until all of those are there.
     copy::apply(client, plan)
-        .map_err(|it| Failure { code: it.error.as_ref().and_then(Error::code), ..it.problem.into() })
+        .map_err(|it| Failure { code: it.error.as_ref().and_then(Error::code), ..it.problem.into() })?;
+    Ok(removal.map_or(Ok(()), |removal| removal.apply(client))?)
 }

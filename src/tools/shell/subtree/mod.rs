@@ -1,8 +1,11 @@
 //! The shell commands `savetree`, `loadtree` and `difftree`, which copy and compare subtrees as an ordinary client.
 
+mod archived;
 mod file;
 mod live;
 mod load;
+mod prune;
+mod unified;
 
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -64,7 +67,14 @@ fn write(path: &Path, bytes: &[u8], may_exist: bool) -> io::Result<()> {
 
 pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Failure> {
     let [first, second] = parsed.exactly()?;
-    let read_saved = |side: &str| side.strip_prefix("file:").map(|name| read_file(context, name)).transpose();
+    let timeline = parsed.number("timeline")?;
+    if timeline.is_some() && !parsed.words.iter().any(|side| side.starts_with("archive:")) {
+        return Err("Only an archive has timelines.".into());
+    }
+    let read_saved = |side: &str| match (side.strip_prefix("file:"), side.strip_prefix("archive:")) {
+        (Some(name), _) => read_file(context, name).map(Some),
+        (_, side) => side.map(|side| archived::read(context, side, timeline)).transpose(),
+    };
     let saved = [read_saved(first)?, read_saved(second)?];
     // Live ACLs may be hidden, so they are read only if there is something to compare them with.
     let has_acl = !parsed.has("no-acl") && saved.iter().flatten().all(|file| file.values().any(|it| it.acl.is_some()));
@@ -85,7 +95,16 @@ pub(super) fn diff(context: &Context<'_>, parsed: &Parsed) -> Result<Answer, Fai
             _ => (format!("+ {path}"), vec!["only_second"]),
         };
         answer = answer.line(line);
-        objects.push(json!({ "path": path, "kinds": kinds }));
+        let mut object = json!({ "path": path, "kinds": kinds });
+        if let Some((one, other)) = first.get(path).zip(second.get(path)).filter(|_| !parsed.has("brief")) {
+            let acls = one.acl.as_ref().zip(other.acl.as_ref()).filter(|_| has_acl);
+            let acl_diff = acls.map(|(one, other)| unified::of_acls(one, other)).unwrap_or_default();
+            for (name, diff) in [("diff", unified::of_data(one.bytes(), other.bytes())), ("acl_diff", acl_diff)] {
+                answer = unified::add(answer, &diff);
+                object[name] = diff.into();
+            }
+        }
+        objects.push(object);
     }
     Ok(answer.exit(if objects.is_empty() { 0 } else { EXIT_DIFFERENT }).field("differences", objects))
 }
@@ -102,13 +121,22 @@ fn read_live(context: &Context<'_>, side: &str, has_acl: bool) -> Result<Subtree
     let read = if servers.is_empty() {
         live::read(context.client, top, has_acl)
     } else if top.is_empty() || !servers.contains(':') {
-        return Err(format!("{} is neither /PATH, HOST:PORT/PATH nor file:NAME", secrets::without_logins(side)).into());
+        return Err(format!(
+            "{} is neither /PATH, HOST:PORT/PATH, file:NAME nor archive:STORE@WHEN/PATH",
+            secrets::without_logins(side)
+        )
+        .into());
     } else {
         ConnectString::parse(servers)?;
         let client = context.invocation.client(servers)?.connect_in_background()?;
         live::read(&client, top, has_acl).map_err(|it| Failure { message: format!("{servers}: {}", it.message), ..it })
     };
     read.map(|(subtree, _)| subtree)
+}
+
+/// The path of a znode in a [`Subtree`].
+fn below<'a>(top: &str, path: &'a str) -> &'a str {
+    if path == top { "/" } else { &path[top.trim_end_matches('/').len()..] }
 }
 
 fn read_file(context: &Context<'_>, name: &str) -> Result<Subtree, Failure> {

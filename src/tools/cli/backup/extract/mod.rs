@@ -30,6 +30,7 @@ use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::copy::{self, Conflict, Plan};
 use crate::common::logging::print_error;
 use crate::common::output::Output;
+use crate::common::past;
 use crate::common::units::counted;
 use crate::store::Location;
 
@@ -100,7 +101,7 @@ pub(super) fn run(args: &ExtractArgs) -> Result<(), Failure> {
 }
 
 fn from_archive(args: &ExtractArgs, client: &Client) -> Result<(), Failure> {
-    let loaded = common::load(&args.store, &args.target, common::tree_options(), args.output)?;
+    let loaded = common::load(&args.store, &args.target, past::tree_options(), args.output)?;
     let archived = loaded.tree.view();
     check_state(archived, args)?;
     let later = Later::read(&*args.store.open(), loaded.timeline, archived, &args.path);

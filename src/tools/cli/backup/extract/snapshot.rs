@@ -6,9 +6,9 @@ use zoo_core::storage::{StorageError, apache, later, recovery};
 use zoo_core::tree::Tree;
 use zoo_runtime::os::fs::read_only::ReadOnlyFolder;
 
-use crate::cli::backup::common::{progress, recovery_options, tree_options};
 use crate::common::folder::{SnapshotFile, Target};
 use crate::common::logging::print_error;
+use crate::common::past::{progress, recovery_options, tree_options};
 use crate::store::Location;
 
 /// A snapshot, and the folder that holds it.

@@ -15,10 +15,11 @@ use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
 
 use super::lifetimes::{Action, Cause, Lifetimes};
 use super::line::{Attributes, Content, Line, Printer, State, Values};
-use crate::cli::backup::common::{operations, reclaim, utc};
+use crate::cli::backup::common::{operations, reclaim};
 use crate::common::copy::is_within;
 use crate::common::logging::print_error;
 use crate::common::output::Output;
+use crate::common::past::utc;
 use crate::common::progress::ProgressLine;
 
 /// A longer pause ends a run.
@@ -85,6 +86,7 @@ impl Since {
 pub(super) struct Changes<'a> {
     top: &'a str,
     since: Since,
+    until: Option<WallTime>,
     /// The zxid before the next transaction.
     at: Zxid,
     /// The timeline of `at`, if that is an earlier one.
@@ -107,10 +109,17 @@ pub(super) struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    pub(super) fn new(top: &'a str, since: Option<WallTime>, shows_values: bool, output: Output) -> Self {
+    pub(super) fn new(
+        top: &'a str,
+        since: Option<WallTime>,
+        until: Option<WallTime>,
+        shows_values: bool,
+        output: Output,
+    ) -> Self {
         Self {
             top,
             since: Since { time: since, ..Since::default() },
+            until,
             at: Zxid::ZERO,
             timeline: None,
             lifetimes: Lifetimes::default(),
@@ -271,8 +280,10 @@ impl<'a> Changes<'a> {
     }
 
     fn print(&mut self, time: WallTime, action: Action, path: &str, values: &Values<'_>) {
-        Line { time, action, path, before: self.before() }.print(&mut self.printer, values, values);
-        self.printed += 1;
+        if self.until.is_none_or(|until| time <= until) {
+            Line { time, action, path, before: self.before() }.print(&mut self.printer, values, values);
+            self.printed += 1;
+        }
     }
 
     const fn before(&self) -> State {
@@ -285,18 +296,23 @@ impl<'a> Changes<'a> {
             let seconds = step.as_secs_f64();
             print_error(format_args!("zoo-server: warning: the clock went back by {seconds:.3} s at {zxid}"));
         }
-        self.runs.retain(|run| run.is_shown);
+        self.runs.retain(|run| run.is_shown && self.until.is_none_or(|until| run.times[0] <= until));
         self.runs.iter().for_each(|run| run.print(&mut self.printer));
         let found = if self.runs.is_empty() && self.printed == 0 { "no change" } else { "no other change" };
         let since = self.since.time.map(|time| format!(" since {}", utc(time))).unwrap_or_default();
+        let claim = match self.until {
+            Some(until) if self.since.time > Some(until) => format!("nothing is known up to {}", utc(until)),
+            Some(until) => format!("{found}{since} up to {}", utc(until)),
+            None => format!("{found}{since}"),
+        };
         let unclear = self.unclear.map(|zxid| {
             format!(", but the log does not list the ephemeral znodes of some sessions that ended up to {zxid}")
         });
         let json = json!({
-            "item": "summary", "since": self.since.time.map(utc), "reach": reach,
+            "item": "summary", "since": self.since.time.map(utc), "until": self.until.map(utc), "reach": reach,
             "unlisted_ephemerals_until": self.unclear.map(|zxid| zxid.to_string()),
         });
-        self.printer.result(format!("{found}{since}{}; {reach}\n", unclear.unwrap_or_default()), &json);
+        self.printer.result(format!("{claim}{}; {reach}\n", unclear.unwrap_or_default()), &json);
     }
 }
 

@@ -8,11 +8,11 @@ use zoo_core::storage::archive::ArchiveError;
 use super::HistoryArgs;
 use super::changes::Changes;
 use crate::cli::EXIT_CONFIG;
-use crate::cli::backup::common::utc;
 use crate::cli::backup::reader::{Opened, ReadError, Reader, Start, Tail};
 use crate::cli::backup::server_folders::Folders;
 use crate::cli::failure::Failure;
 use crate::common::logging::print_error;
+use crate::common::past::utc;
 
 /// The pause after each look at the source.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -28,7 +28,7 @@ pub(super) fn run(args: &HistoryArgs, folders: Option<&Folders>) -> Result<(), F
         }
     };
     let Opened { mut reader, tree, time, since } = opened.map_err(|error| error.failure(&args.store))?;
-    let (mut changes, first) = (Changes::new(&args.path, since, true, args.output), reader.at());
+    let (mut changes, first) = (Changes::new(&args.path, since, None, true, args.output), reader.at());
     changes.begin(first, Some(tree));
     let (mut is_away, mut unchecked_since) = (false, args.since.filter(|_| first.0 > 0));
     loop {

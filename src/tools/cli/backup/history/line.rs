@@ -13,10 +13,11 @@ use zoo_core::wire::acl::AclList;
 use zoo_core::wire::create_mode::CreateMode;
 
 use super::lifetimes::{Action, Cause};
-use crate::cli::backup::common::{mode_of, utc};
+use crate::cli::backup::common::mode_of;
 use crate::cli::describe::{self, AclJson, DataJson};
 use crate::common::logging::try_print_text;
 use crate::common::output::Output;
+use crate::common::past::utc;
 
 /// Lines are printed together until they have this many bytes. A write for each would take most of the time.
 const BUFFER_LEN: usize = 64 << 10;

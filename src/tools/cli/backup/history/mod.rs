@@ -16,12 +16,13 @@ use zoo_runtime::os::clock;
 use self::changes::Changes;
 pub(super) use self::changes::continues_run;
 pub(super) use self::lifetimes::{Action, Cause, Lifetimes};
-use super::common::{self, check_path, failure, parse_time, stamp_text};
+use super::common::{check_path, check_period, failure};
 use super::reader;
 use super::server_folders::{Folders, unreadable};
 use crate::cli::failure::Failure;
 use crate::common::connect::ConnectArgs;
 use crate::common::output::Output;
+use crate::common::past::{self, parse_time, stamp_text};
 use crate::common::units::parse_zxid;
 use crate::store::Location;
 
@@ -46,10 +47,13 @@ pub(in crate::cli) struct HistoryArgs {
     /// Print each change on its own, with the data before and after it. This needs as much memory as a server.
     #[arg(long)]
     values: bool,
-    /// Leave out the changes that ended before this time. Default: one day before the end of the timeline, or the
+    /// Leave out the changes that ended before this time, such as 2026-12-18T20:00:00Z, or 10m for ten minutes ago. Default: one day before --until or the end of the timeline, or the
     /// beginning of a server's log.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     since: Option<WallTime>,
+    /// Leave out the changes that began after this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "follow")]
+    until: Option<WallTime>,
     /// The timeline, as `backup list` shows it. Default: the last one.
     #[arg(long, value_name = "NUMBER")]
     timeline: Option<u32>,
@@ -67,6 +71,7 @@ pub(in crate::cli) struct HistoryArgs {
 
 pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
     check_path(&args.path)?;
+    check_period(args.since, args.until)?;
     match Folders::at(&args.store, args.timeline)? {
         folders if args.follow => follow::run(args, folders.as_ref()),
         Some(folders) => of_server(&folders, args).map_err(|error| unreadable(&args.store, &error)),
@@ -75,13 +80,14 @@ pub(super) fn run(args: &HistoryArgs) -> Result<(), Failure> {
 }
 
 fn recovery_options() -> recovery::Options {
-    common::recovery_options(common::tree_options())
+    past::recovery_options(past::tree_options())
 }
 
 fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError> {
     let numbers = archive::timelines(store)?;
     let timeline = reader::timeline(store, &numbers, args.timeline)?;
-    let (number, since) = (timeline.number(), args.since.unwrap_or_else(|| reader::default_since(&timeline)));
+    let (number, since) =
+        (timeline.number(), args.since.unwrap_or_else(|| reader::default_since(&timeline, args.until)));
     let (start, spans) = (timeline.snapshot_before(store, since)?, timeline.spans(store)?);
     let earlier = numbers.iter().copied().rfind(|&other| other < number);
     let search = Search { store, timeline: &timeline, spans: &spans, earlier, start, since, args };
@@ -123,7 +129,8 @@ struct Search<'a> {
 impl<'a> Search<'a> {
     /// Also returns what could not be compared.
     fn run(&self, with_trees: bool) -> Result<(Changes<'a>, Vec<String>), ArchiveError> {
-        let mut changes = Changes::new(&self.args.path, Some(self.since), self.args.values, self.args.output);
+        let mut changes =
+            Changes::new(&self.args.path, Some(self.since), self.args.until, self.args.values, self.args.output);
         let (mut notes, mut previous) = (Vec::new(), None);
         for (first, last) in self.spans.iter().filter_map(|span| Some((span.from?, span.to))) {
             let previous = previous.replace(last);
@@ -174,7 +181,7 @@ impl<'a> Search<'a> {
     fn load(&self, other_timeline: Option<u32>, zxid: Zxid) -> Result<Tree, ArchiveError> {
         let number = other_timeline.unwrap_or_else(|| self.timeline.number());
         let loaded =
-            archive::load(self.store, Some(number), Target::Zxid(zxid), &recovery_options(), &mut common::progress());
+            archive::load(self.store, Some(number), Target::Zxid(zxid), &recovery_options(), &mut past::progress());
         Ok(loaded?.tree)
     }
 }
@@ -200,7 +207,7 @@ fn search_files<'a>(
     let mut files = folders.open(with_tree)?;
     let tree = with_tree.then(|| files.oldest_tree()).transpose()?;
     let from = tree.as_ref().filter(|_| args.values).map_or(files.reach, |tree| tree.view().zxid());
-    let mut changes = Changes::new(&args.path, args.since, args.values, args.output);
+    let mut changes = Changes::new(&args.path, args.since, args.until, args.values, args.output);
     changes.begin(from, tree);
     let last = files.records(from, |zxid, payload| changes.add(zxid, payload))?;
     if from != Zxid::ZERO {

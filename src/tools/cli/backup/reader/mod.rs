@@ -22,6 +22,7 @@ use super::common;
 use super::server_folders::{Files, Folders, unreadable};
 use crate::cli::EXIT_FAILED;
 use crate::cli::failure::Failure;
+use crate::common::past;
 use crate::common::progress::ProgressLine;
 use crate::store::Location;
 
@@ -85,9 +86,10 @@ pub(super) enum Start {
 }
 
 /// The time from which a command reads an archive, unless the operator names one. It reads all of a server's files.
-pub(super) fn default_since(timeline: &Timeline) -> WallTime {
+pub(super) fn default_since(timeline: &Timeline, until: Option<WallTime>) -> WallTime {
     // The last transaction may have come from a clock that was ahead.
-    WallTime(timeline.end().time.min(clock::wall()).0.saturating_sub(DAY_MS))
+    let end = timeline.end().time.min(clock::wall());
+    WallTime(until.map_or(end, |until| until.min(end)).0.saturating_sub(DAY_MS))
 }
 
 /// The timeline with this `number`, or else the last one.
@@ -133,12 +135,12 @@ impl Reader {
                 let mut firsts = spans.iter().filter_map(|span| span.from);
                 let first = firsts.clone().rfind(|first| since.is_none_or(|since| first.time <= since));
                 let first = first.or_else(|| firsts.next()).unwrap_or_default().zxid;
-                let since = since.unwrap_or_else(|| default_since(&timeline));
+                let since = since.unwrap_or_else(|| default_since(&timeline, None));
                 (Some(timeline.number()), first.max(timeline.snapshot_before(&*store, since)?), Some(since))
             }
         };
-        let options = common::recovery_options(common::tree_options());
-        let loaded = archive::load(&*store, number, Target::Zxid(zxid), &options, &mut common::progress())?;
+        let options = past::recovery_options(past::tree_options());
+        let loaded = archive::load(&*store, number, Target::Zxid(zxid), &options, &mut past::progress())?;
         Ok(Opened { reader: Self::after(store, &loaded)?, tree: loaded.tree, time: Some(loaded.last.time), since })
     }
 

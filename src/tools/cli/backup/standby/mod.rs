@@ -20,7 +20,7 @@ use zoo_runtime::datadir::{Position, Standby};
 use zoo_runtime::os::process::signal;
 
 use self::feed::{Event, Feed, check_successor, position_of};
-use super::common::{self, TargetArgs, stamp_json, stamp_text};
+use super::common::{self, TargetArgs, stamp_json};
 use super::reader::{ReadError, Reader};
 use crate::cli::EXIT_FAILED;
 use crate::cli::advice::data_failed;
@@ -28,6 +28,7 @@ use crate::cli::configure::{ConfigArgs, configured};
 use crate::cli::failure::Failure;
 use crate::common::logging::print_error;
 use crate::common::output::Output;
+use crate::common::past::{self, stamp_text};
 use crate::config::Config;
 use crate::store::Location;
 
@@ -54,7 +55,7 @@ pub(super) fn run(store: &Location, server: &ConfigArgs, interval: Duration) -> 
         Err(failure) => return folder.abandon().map_err(|error| data_failed(&error, &config)).and(Err(failure)),
     };
     let (sender, events) = mpsc::sync_channel(EVENTS_MAX);
-    let (options, position) = (common::recovery_options(options.tree), position_of(&loaded));
+    let (options, position) = (past::recovery_options(options.tree), position_of(&loaded));
     let feed = Feed { store: archive, options, events: sender.clone(), position, reader: Some(reader) };
     let cannot_begin = |error| Failure::new(EXIT_FAILED, format!("cannot start a thread: {error}"), None, None);
     let _signals = signal::subscribe(move |_| _ = sender.send(Event::Stop)).map_err(cannot_begin)?;
@@ -95,7 +96,7 @@ impl Latest {
                 Stamp { zxid, time: TxnHeader::decode(&mut Bytes::new(&payload)).expect("it was applied").time };
         }
         self.tree.reclaim();
-        common::warn_of_digests(self.tree.take_digest_mismatches());
+        past::warn_of_digests(self.tree.take_digest_mismatches());
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use zoo_runtime::client::Client;
 
 use self::plan::Undo;
 use self::writes::{Choice, Writes};
-use super::common::{check_path, parse_time, utc};
+use super::common::{check_path, check_period};
 use super::ensemble::{self, AUTHENTICATE};
 use super::reader::{Opened, Reader, Start};
 use super::server_folders::Folders;
@@ -28,6 +28,7 @@ use crate::common::connect::{ConnectArgs, ServerArgs};
 use crate::common::copy::{self, Conflict};
 use crate::common::logging::print_error;
 use crate::common::output::Output;
+use crate::common::past::{parse_time, utc};
 use crate::common::progress;
 use crate::common::units::{counted, parse_zxid};
 use crate::store::Location;
@@ -66,9 +67,13 @@ pub(in crate::cli) struct UndoArgs {
     #[arg(long, value_name = "ZXID", value_parser = parse_zxid, group = "which")]
     line: Option<Zxid>,
 
-    /// Leave the session's writes from before this time. Needed if the session is older than the part that `backup history` reads.
+    /// Leave the session's writes from before this time, such as 2026-12-18T20:00:00Z, or 10m for ten minutes ago. Needed if the session is older than the part that `backup history` reads.
     #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "line")]
     since: Option<WallTime>,
+
+    /// Leave the session's writes from after this time.
+    #[arg(long, value_name = "TIME", value_parser = parse_time, conflicts_with = "line")]
+    until: Option<WallTime>,
 
     #[command(flatten)]
     servers: ServerArgs,
@@ -86,6 +91,7 @@ pub(in crate::cli) struct UndoArgs {
 
 pub(super) fn run(args: &UndoArgs) -> Result<(), Failure> {
     check_path(&args.path)?;
+    check_period(args.since, args.until)?;
     let servers = args.servers.connect_string();
     if servers.split_once('/').is_some_and(|(_, chroot)| !chroot.is_empty()) {
         let advice = "name the servers without a chroot, and the whole path of the subtree";
@@ -126,7 +132,11 @@ fn read<'a>(args: &'a UndoArgs, folders: Option<Folders>, live: Zxid) -> Result<
         None => (Reader::of_archive(args.store.open(), None, start), ARCHIVE_WAIT_MAX),
     };
     let Opened { mut reader, tree, time, .. } = opened.map_err(|error| error.failure(&args.store))?;
-    let choice = args.session.map_or(Choice::NextLine, |session| Choice::Session { session, since: args.since });
+    let choice = args.session.map_or(Choice::NextLine, |session| Choice::Session {
+        session,
+        since: args.since,
+        until: args.until,
+    });
     let (mut writes, mut waits_since) = (Writes::new(&args.path, choice, tree, time), None);
     loop {
         reader.transactions(|record| writes.add(record)).map_err(|error| error.failure(&args.store))?;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use zoo_core::ids::{SessionId, Zxid};
 use zoo_core::pipeline::begins_stepwise_close;
+use zoo_core::storage::archive::CLOCK_SKEW_MAX;
 use zoo_core::time::WallTime;
 use zoo_core::tree::{Tree, View};
 use zoo_core::wire::txn::{Txn, TxnHeader, TxnRecord};
@@ -44,6 +45,7 @@ pub(super) enum Choice {
     Session {
         session: SessionId,
         since: Option<WallTime>,
+        until: Option<WallTime>,
     },
     /// The next change will begin the line.
     NextLine,
@@ -68,7 +70,11 @@ impl Choice {
             *self = Self::Line { session: action.session, first: header.zxid, runs: HashMap::new() };
         }
         match self {
-            Self::Session { session, since } => action.session == *session && since.is_none_or(|it| it <= header.time),
+            Self::Session { session, since, until } => {
+                action.session == *session
+                    && since.is_none_or(|it| it <= header.time)
+                    && until.is_none_or(|it| header.time <= it)
+            }
             Self::Line { first, runs, .. } => {
                 let goes_on = runs.remove(&action).is_some_and(|last| continues_run(last, header.time));
                 let is_taken = goes_on || header.zxid == *first;
@@ -166,7 +172,12 @@ impl<'a> Writes<'a> {
     /// Whether later transactions can add no write.
     pub(super) fn have_ended(&self) -> bool {
         let has_paused = |last: &WallTime| !continues_run(*last, self.last_time);
-        self.is_closed || matches!(&self.choice, Choice::Line { runs, .. } if runs.values().all(has_paused))
+        match &self.choice {
+            _ if self.is_closed => true,
+            Choice::Session { until, .. } => until.is_some_and(|until| self.last_time.since(until) > CLOCK_SKEW_MAX),
+            Choice::NextLine => false,
+            Choice::Line { runs, .. } => runs.values().all(has_paused),
+        }
     }
 
     pub(super) fn have_deleted(&self) -> bool {
