@@ -13,12 +13,16 @@ use crate::common::units::parse_duration;
 const MEANINGS: &[(&str, &str)] = &[
     ("--check", "validate, and change nothing"),
     ("--dry-run", "list the changes, and make none"),
+    ("--follow", "go on with each new transaction, until the command is stopped"),
     ("--json", "print JSON to standard output"),
     ("--out", "where the new files go"),
     ("--quiet", "print only results and errors"),
     ("--set", "a key of zoo.cfg"),
+    ("--since", "leave out the changes before this time"),
     ("--timeline", "a timeline of an archive"),
+    ("--to-time", "the time of the state to take"),
     ("--to-zxid", "the last transaction to include"),
+    ("--until", "leave out the changes after this time"),
     ("--values", "also show the data of znodes"),
     ("--wait", "how long to wait for the wanted state"),
 ];
