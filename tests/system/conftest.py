@@ -100,6 +100,7 @@ NEEDS = {
     "qemu": Need(programs("qemu-system-x86_64", "busybox"), "run tests/system/lib/setup --kernels"),
     "copy_tools": Need(programs("rsync", "cpio", "tar"), "install rsync, cpio and tar"),
     "fio": Need(programs("fio"), "install fio"),
+    "strace": Need(programs("strace"), "install strace"),
     "curl": Need(programs("curl"), "install curl"),
     "openssl": Need(programs("openssl"), "install openssl"),
     "iproute2": Need(programs("ip", "nsenter", "unshare"), "install iproute2 and util-linux"),

@@ -170,7 +170,10 @@ def test_what_a_file_does_not_record_is_no_difference(server):
     for sides in ("file:-", "/top"), ("/top", "file:-"):
         assert "not compared" in shell(server, "difftree", *sides, input=saved).stderr
     partly = document({"path": "/z", "acl": [{"scheme": "world", "id": "anyone", "perms": "r"}]})
-    assert shell(server, "--auth", "digest:alice:secret", "difftree", "--brief", "file:-", "/top", input=partly, code=1).stdout == "~ /z (acl)\n"
+    assert (
+        shell(server, "--auth", "digest:alice:secret", "difftree", "--brief", "file:-", "/top", input=partly, code=1).stdout
+        == "~ /z (acl)\n"
+    )
 
 
 def test_a_bad_file_writes_nothing(server):

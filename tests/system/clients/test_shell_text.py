@@ -133,7 +133,10 @@ def test_a_clients_text_stays_text(start_server, tmp_path):
     ]
     commands += [(*connect, "create", f"{path}/new"), (*connect, "difftree", f"file:{tmp_path}/empty", "/top")]
     (tmp_path / "other").write_text('{"version": 1, "znodes": [{"path": "/", "data": "other"}]}')
-    commands += [(*connect, "difftree", f"file:{tmp_path}/other", path), (*connect, "loadtree", "--prune", "--dry-run", f"{tmp_path}/empty", "/top")]
+    commands += [
+        (*connect, "difftree", f"file:{tmp_path}/other", path),
+        (*connect, "loadtree", "--prune", "--dry-run", f"{tmp_path}/empty", "/top"),
+    ]
     for words in [*commands, ("backup", "history", server.config_file, "/top", "--values")]:
         shown = on_terminal(*words)
         assert "forged" in shown and not re.search("[\x1b\x9b\u202e]|^forged", shown, re.MULTILINE), (words, shown)

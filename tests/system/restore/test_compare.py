@@ -175,7 +175,9 @@ def test_since_and_until(server, new_server, tmp_path):
     backup("create", server.config_file, "--to", tmp_path)
 
     def paths(source, *options):
-        return [json.loads(line).get("path") for line in succeeds("backup", "history", source, "/", "--values", "--json", *options).splitlines()]
+        return [
+            json.loads(line).get("path") for line in succeeds("backup", "history", source, "/", "--values", "--json", *options).splitlines()
+        ]
 
     for source in tmp_path, server.config_file:
         assert paths(source, "--since", "1h", "--until", times[1]) == ["/a", "/b", None]

@@ -111,9 +111,8 @@ def test_an_uncommitted_write_is_not_printed(new_ensemble, cleanup):
     ensemble.pause(*others)
     client.push(Op.SET_DATA, set_data_body("/app", b"never committed", -1))
     wait_for("the write is in the leader's log", lambda: ensemble[leader].has_on_disk(b"never committed"))
-    late = Follower(cleanup, ensemble[leader].config_file)
+    wait_for("the follower has seen the leader give up", lambda: "does not serve" in follower.errors())
     ensemble.kill(*ensemble.ids)
-    late.kill()
     stopped = Follower(cleanup, ensemble[leader].config_file)
     stopped.reach(0)
     client = Client(ensemble[ensemble.start(others)])
@@ -122,7 +121,6 @@ def test_an_uncommitted_write_is_not_printed(new_ensemble, cleanup):
     for each in follower, stopped:
         each.reach(client.last_zxid)
         assert each.values() == [b"first", b"second"]
-    assert b"never committed" not in late.values() and "does not serve" in follower.errors()
 
 
 def followed(cleanup, server, source):

@@ -1,14 +1,18 @@
 """`zoo-server backup restore --follow` keeps the folder of a stopped server ready for a takeover."""
 
+import itertools
+import os
 import random
 import shutil
 import signal
+import subprocess
 from pathlib import Path
 
 import pytest
 
 from tests.system.backup.helpers import away, backup, wait_archived
 from tests.system.lib.client import OK, Client, Refused
+from tests.system.lib.servers import spawn_child, zoo_binary
 from tests.system.restore.archives import fails, files, restore, succeeds, znodes, znodes_of
 from tests.system.restore.mistakes import EPHEMERAL, Running, Site, random_write
 from tests.system.restore.test_vanished import outrun_log
@@ -129,6 +133,52 @@ def test_a_takeover_without_the_store(archived, new_server, tmp_path, cleanup):
         standby.wait("the lag grows", lambda line: line["problem"] and line["lag_seconds"] > 1)
         assert standby.stop(1)["last"]["zxid"] == hex(last) and "the archive may have writes after" in standby.errors()
     assert value_after_start(server) == b"first"
+
+
+@pytest.mark.full
+def test_a_takeover_while_the_store_hangs(archived, new_server, cleanup):
+    server, last = new_server(SMALL), archived(b"first")
+    standby = Standby(cleanup, archived.archive, server)
+    standby.reach(last)
+    # Opening a pipe waits for its writer.
+    os.mkfifo(archived.archive / f"1/log/{last:016x}")
+    standby.wait("the lag grows", lambda line: line["lag_seconds"] > 1)
+    standby.stop(1)
+    assert "the store does not answer" in standby.errors() and value_after_start(server) == b"first"
+
+
+@pytest.mark.full
+@pytest.mark.strace
+@pytest.mark.parametrize("call", ["rename", "unlink", "fsync"])
+def test_a_kill_at_each_step_of_an_exchange(archived, new_server, tmp_path, cleanup, call):
+    """The server has the old or the new state, or it refuses to start until the command has run again"""
+    archived(b"old")
+    shutil.copytree(archived.archive, tmp_path / "old")
+    archived(b"new")
+
+    def fill(server, archive):
+        standby = Standby(cleanup, archive, server)
+        standby.reach(0)
+        standby.stop()
+
+    outcomes = set()
+    for step in itertools.count(1):
+        server = new_server(SMALL | {"dataLogDir": tmp_path / f"log{step}"})
+        fill(server, tmp_path / "old")
+        strace = ["strace", "--daemonize", "-o", os.devnull, "-e", f"inject=/^{call}:signal=KILL:when={step}"]
+        words = ["backup", "restore", archived.archive, server.config_file, "--follow", "--json"]
+        with spawn_child([*strace, zoo_binary(), *words], stdout=subprocess.PIPE) as process:
+            is_whole = bool(process.stdout.readline())
+            process.kill()
+        if is_refused := any(Path(server.data_folder).glob("restore.begun.*")):
+            assert "restore is incomplete" in server.fails_to_start()[1]
+            fill(server, archived.archive)
+        outcomes.add((is_refused, value_after_start(server)))
+        server.stop()
+        assert not Path(server.data_folder, "zoo-1/next").exists()
+        if is_whole:
+            break
+    assert outcomes == {(False, b"old"), (True, b"new"), (False, b"new")}
 
 
 @pytest.mark.system

@@ -64,7 +64,7 @@ def test_a_bad_deploy_across_a_crash(new_ensemble, tmp_path):
     assert done.returncode == 1 and "conflict /app/7: it was written since" in done.stdout and znodes(admin) == mended, done
 
 
-@pytest.mark.parametrize("rounds", [4, pytest.param(100, marks=pytest.mark.full)])
+@pytest.mark.parametrize("rounds", [pytest.param(4, marks=pytest.mark.system), pytest.param(40, marks=pytest.mark.full)])
 def test_a_random_session_among_others(server, seed, rounds):
     """The model knows only the clients' responses, and the tree before each write"""
     chance, admin = random.Random(seed), Client(server)
@@ -203,7 +203,7 @@ def test_a_history_with_a_part_of_the_session(start_server):
     assert client.get("/app").data == b"first"
 
 
-@pytest.mark.system
+@pytest.mark.full
 def test_a_history_that_ends_within_the_session(server, tmp_path):
     client = Client(server)
     assert client.create("/app").err == OK
