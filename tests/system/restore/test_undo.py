@@ -214,3 +214,17 @@ def test_a_history_that_ends_within_the_session(server, tmp_path):
     assert client.create("/later").err == OK
     fails(1, "writes may be missing", "backup", "undo", tmp_path / "copy", "/", "--session", client.session, "--server", server.address)
     assert client.exists("/app")
+
+
+@pytest.mark.full
+def test_a_history_that_ends_before_a_later_deletion(server, tmp_path):
+    """Only the history shows that somebody has created the znode again, and then deleted it on purpose."""
+    admin, deploy = Client(server), Client(server)
+    assert admin.create("/app").err == admin.create("/app/a").err == deploy.delete("/app/a") == OK and deploy.end()
+    server.stop()
+    shutil.copytree(server.data_folder, tmp_path / "copy")
+    server.start()
+    admin = Client(server)
+    assert admin.create("/app/a").err == admin.delete("/app/a") == OK
+    fails(1, "writes may be missing", "backup", "undo", tmp_path / "copy", "/app", "--session", deploy.session, "--server", server.address)
+    assert not admin.exists("/app/a")

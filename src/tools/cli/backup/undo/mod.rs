@@ -102,7 +102,8 @@ pub(super) fn run(args: &UndoArgs) -> Result<(), Failure> {
     client.retry(|| client.sync("/")).map_err(|error| ensemble::failed(&error, &servers))?;
     let writes = read(args, folders, client.last_zxid())?;
     let mut undo = Undo::plan(&client, &writes).map_err(|error| ensemble::failed(&error, &servers))?;
-    let (output, summary) = (args.output, undo.summary());
+    let output = args.output;
+    let summary = undo.summary();
     let what = format!("undo {}", counted(writes.count, "write"));
     if args.dry_run {
         undo.lines().for_each(|line| output.text(&format!("{line}\n")));
@@ -137,7 +138,8 @@ fn read<'a>(args: &'a UndoArgs, folders: Option<Folders>, live: Zxid) -> Result<
         since: args.since,
         until: args.until,
     });
-    let (mut writes, mut waits_since) = (Writes::new(&args.path, choice, tree, time), None);
+    let mut writes = Writes::new(&args.path, choice, tree, time);
+    let mut waits_since = None;
     loop {
         reader.transactions(|record| writes.add(record)).map_err(|error| error.failure(&args.store))?;
         // The live stat shows any later write to a znode that exists. Only the history shows those to a missing one.
@@ -151,9 +153,6 @@ fn read<'a>(args: &'a UndoArgs, folders: Option<Folders>, live: Zxid) -> Result<
         });
         if since.elapsed() < wait_max {
             thread::sleep(PAUSE);
-        } else if writes.have_ended() {
-            print_error(format_args!("zoo-server: warning: {behind}. A znode that was deleted again since comes back"));
-            break;
         } else {
             let problem = format!("{behind}, so writes may be missing; nothing was changed");
             return Err(Failure::new(EXIT_FAILED, problem, Some(&args.store), Some("name a running member's zoo.cfg")));
