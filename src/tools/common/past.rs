@@ -30,7 +30,8 @@ pub(crate) fn parse_time(text: &str) -> Result<WallTime, String> {
 pub(crate) fn parse_absolute_time(text: &str) -> Result<WallTime, String> {
     let offset_minutes = |zone: &str| {
         let (hours, minutes) = zone[1..].split_once(':')?;
-        let (hours, minutes) = (hours.parse::<u8>().ok()?, minutes.parse::<u8>().ok()?);
+        let hours = hours.parse::<u8>().ok()?;
+        let minutes = minutes.parse::<u8>().ok()?;
         let sign = if zone.starts_with('-') { -1 } else { 1 };
         (hours < 24 && minutes < 60).then(|| sign * (60 * i64::from(hours) + i64::from(minutes)))
     };
@@ -88,7 +89,8 @@ pub(crate) fn progress() -> impl FnMut(Progress) {
 fn check_clock(target: Target, next: Option<Stamp>, now: WallTime) -> Result<(), ArchiveError> {
     match (target, next) {
         (Target::Time(time), Some(next)) if time <= now && next.time.since(now) > CLOCK_SKEW_MAX => {
-            let (next, now) = (stamp_text(next), utc(now));
+            let next = stamp_text(next);
+            let now = utc(now);
             Err(ArchiveError::UnclearTime(format!(
                 "the next transaction is {next}, but this machine's time is only {now}"
             )))
@@ -155,7 +157,9 @@ mod tests {
 
     #[test]
     fn a_duration_is_a_time_in_the_past() {
-        let (before, parsed, after) = (clock::wall().0, parse_time("1h30m").expect("valid").0, clock::wall().0);
+        let before = clock::wall().0;
+        let parsed = parse_time("1h30m").expect("valid").0;
+        let after = clock::wall().0;
         assert!((before..=after).contains(&(parsed + 5_400_000)));
         assert!(parse_time("10").is_err() && parse_time("-10m").is_err() && parse_absolute_time("10m").is_err());
     }

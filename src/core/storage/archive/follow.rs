@@ -19,7 +19,8 @@ impl Timeline {
         if let Some(damage) = &self.damage {
             return Err(damage.clone());
         }
-        let (tip, mut longer) = (self.tip, self.clone());
+        let tip = self.tip;
+        let mut longer = self.clone();
         longer.follow(store)?;
         if longer.tip != tip && self.read_link(store, tip.last.zxid)?.previous != tip.crc {
             let name = log_name(self.number, tip.last.zxid);

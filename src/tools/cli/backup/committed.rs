@@ -73,7 +73,8 @@ pub(super) fn extent(options: &Options, shown: Option<Zxid>) -> Result<Extent, S
         Some(zxid) => zxid,
         None => archive::end_of_files(&mut log, &mut snapshots)?,
     };
-    let (mut committed, mut trust) = (Committed { zxid: end, ..Committed::default() }, Trust::Complete);
+    let mut committed = Committed { zxid: end, ..Committed::default() };
+    let mut trust = Trust::Complete;
     if options.ensemble.is_some() {
         (committed, trust) = Committed::of_member(&mut snapshots, end)?;
         committed.zxid = shown.map_or(committed.zxid, |shown| shown.min(end));

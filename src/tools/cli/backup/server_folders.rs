@@ -91,7 +91,8 @@ impl Folders {
 
 /// For each log file and each snapshot in `folder`, whether it is Apache's.
 fn formats(folder: &Path) -> impl Iterator<Item = bool> {
-    let (target, mut disk) = (Target { folder: folder.to_owned(), file: None }, ReadOnlyFolder::uncached(folder));
+    let target = Target { folder: folder.to_owned(), file: None };
+    let mut disk = ReadOnlyFolder::uncached(folder);
     let logs = target.logs(&mut disk).unwrap_or_default().into_iter().map(|it| matches!(it, LogFile::Apache(_)));
     let snapshots = target.snapshots(&mut disk).unwrap_or_default();
     logs.chain(snapshots.into_iter().map(|it| matches!(it, SnapshotFile::Apache(..))))

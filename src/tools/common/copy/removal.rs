@@ -22,7 +22,8 @@ pub(crate) struct Removal {
 impl Removal {
     /// Takes those of the `unwanted` live znodes whose children all go too.
     pub(crate) fn plan(unwanted: BTreeMap<String, Stat>) -> Self {
-        let (mut removal, mut going) = (Self::default(), BTreeMap::<String, i32>::new());
+        let mut removal = Self::default();
+        let mut going = BTreeMap::<String, i32>::new();
         for (path, stat) in unwanted.into_iter().rev() {
             if going.remove(&path).unwrap_or(0) < stat.num_children {
                 removal.conflicts.push((path, HAS_CHILDREN));
@@ -41,7 +42,9 @@ impl Removal {
 
     /// A znode that the servers keep becomes a conflict.
     pub(crate) fn apply(&mut self, client: &Client) -> Result<(), Error> {
-        let (mut line, mut rest, mut kept) = (ProgressLine::new(), &self.deletes[..], BTreeMap::new());
+        let mut line = ProgressLine::new();
+        let mut rest = &self.deletes[..];
+        let mut kept = BTreeMap::new();
         while !rest.is_empty() {
             let mut bytes = 0;
             let fitting = rest.iter().take_while(|(path, _)| {

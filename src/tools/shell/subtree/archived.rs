@@ -46,11 +46,13 @@ fn split(side: &str) -> Option<(&str, Target, &str)> {
 }
 
 fn subtree(view: &View, top: &str) -> Subtree {
-    let (mut subtree, mut stack) = (Subtree::new(), vec![top]);
+    let mut subtree = Subtree::new();
+    let mut stack = vec![top];
     while let Some(path) = stack.pop() {
         let znode = view.znode(path).expect("the tree has each znode's children");
         if path == top || !znode.is_ephemeral() && !is_system(path, &znode.stat()) {
-            let (data, acl) = (znode.data().map(<[u8]>::to_vec), Some(view.acl(znode.acl_id()).list.clone()));
+            let data = znode.data().map(<[u8]>::to_vec);
+            let acl = Some(view.acl(znode.acl_id()).list.clone());
             subtree.insert(below(top, path).to_owned(), Znode { data, acl, counter: 0 });
             stack.extend(znode.child_paths());
         }

@@ -45,7 +45,8 @@ pub(in crate::shell) fn load(context: &Context<'_>, parsed: &Parsed) -> Result<A
     let (plan, mut prune) =
         planned.map_err(|it| Failure { message: format!("{}\nNothing was written.", it.message), ..it })?;
     let changed: BTreeSet<_> = plan.new_data().map(|(path, _)| path).chain(plan.new_acls()).collect();
-    let (created, changed) = (counted(plan.created(), "znode"), changed.len());
+    let created = counted(plan.created(), "znode");
+    let changed = changed.len();
     let answer = Answer::of(top).field("created", plan.created()).field("changed", changed);
     if !is_dry_run {
         let advise = |it: Failure| Failure { message: format!("{}\n{REPEAT}", it.message), ..it };

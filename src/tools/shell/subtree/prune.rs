@@ -32,10 +32,13 @@ impl Prune {
             reads_acls: reads_values,
             ..Walk::new(Order::BreadthFirst)
         };
-        let (mut unwanted, mut ephemerals, mut live) = (BTreeMap::new(), Vec::new(), Subtree::new());
+        let mut unwanted = BTreeMap::new();
+        let mut ephemerals = Vec::new();
+        let mut live = Subtree::new();
         if client.retry(|| client.sync(top).and_then(|()| client.exists(top)))?.is_some() {
             visit_all(client, top, walk, |visit| {
-                let (stat, path) = (visit.stat()?, visit.path);
+                let stat = visit.stat()?;
+                let path = visit.path;
                 if stat.ephemeral_owner != SessionId::NONE {
                     ephemerals.push(path);
                     return Ok(());
@@ -53,10 +56,12 @@ impl Prune {
 
     /// Adds the lines of a dry run, each with its diff. The JSON gets the diffs by path.
     pub(super) fn show(&self, mut answer: Answer, plan: &Plan<'_>, wanted: &Subtree) -> Answer {
-        let (mut diffs, mut acl_diffs) = (Map::new(), Map::new());
+        let mut diffs = Map::new();
+        let mut acl_diffs = Map::new();
         let deletions = self.removal.paths().map(|path| (Step::Data, path, format!("delete {path}")));
         for (step, path, line) in plan.steps().chain(deletions) {
-            let (old, new) = (self.live.get(path), wanted.get(path));
+            let old = self.live.get(path);
+            let new = wanted.get(path);
             let acls = old.and_then(|it| it.acl.as_ref()).zip(new.and_then(|it| it.acl.as_ref()));
             answer = answer.line(line);
             let (diff, field) = match (step, acls) {

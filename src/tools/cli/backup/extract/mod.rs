@@ -158,7 +158,8 @@ fn extract(archived: &View, log: Option<&Later<'_>>, args: &ExtractArgs, client:
         });
     }
     plan.conflicts.iter().for_each(|(path, it)| output.text(&format!("conflict {path}: {}\n", it.reason())));
-    let (servers, kept) = (args.servers.connect_string(), source.later_znodes(client, &plan));
+    let servers = args.servers.connect_string();
+    let kept = source.later_znodes(client, &plan);
     let summary = summary(&plan, ephemerals, kept.len());
     let print_json = || output.json.then(|| output.json(&to_json(&plan, args, archived.zxid(), ephemerals, &kept)));
     if args.dry_run {

@@ -28,9 +28,11 @@ pub(super) fn run(args: &HistoryArgs, folders: Option<&Folders>) -> Result<(), F
         }
     };
     let Opened { mut reader, tree, time, since } = opened.map_err(|error| error.failure(&args.store))?;
-    let (mut changes, first) = (Changes::new(&args.path, since, None, true, args.output), reader.at());
+    let mut changes = Changes::new(&args.path, since, None, true, args.output);
+    let first = reader.at();
     changes.begin(first, Some(tree));
-    let (mut is_away, mut unchecked_since) = (false, args.since.filter(|_| first.0 > 0));
+    let mut is_away = false;
+    let mut unchecked_since = args.since.filter(|_| first.0 > 0);
     loop {
         let read = reader.transactions(|record| changes.add_record(record));
         if let Some(begins) = time.or_else(|| changes.first_time())

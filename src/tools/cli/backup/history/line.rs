@@ -115,11 +115,14 @@ impl Line<'_> {
     /// In the text, `rest` follows the path. The JSON gets the fields of `details` instead.
     pub(super) fn print(self, printer: &mut Printer, rest: impl Display, details: impl Serialize) {
         let Self { time, action: Action { session, verb, cause }, path, before } = self;
-        let (time, session) = (utc(time), Some(session).filter(|session| *session != SessionId::NONE));
+        let time = utc(time);
+        let session = Some(session).filter(|session| *session != SessionId::NONE);
         let text = fmt::from_fn(|f| {
             let who = session.map_or_else(|| "no session".to_owned(), |session| format!("session {session}"));
             let timeline = before.timeline.map(|number| format!("--timeline {number} ")).unwrap_or_default();
-            let (path, cause, zxid) = (path.escape_debug(), cause.text(), before.zxid);
+            let path = path.escape_debug();
+            let cause = cause.text();
+            let zxid = before.zxid;
             writeln!(f, "{time}  {who}  {verb} {path}{rest}{cause}  before it: {timeline}--to-zxid {zxid}")
         });
         printer

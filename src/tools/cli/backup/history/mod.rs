@@ -86,8 +86,8 @@ fn recovery_options() -> recovery::Options {
 fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError> {
     let numbers = archive::timelines(store)?;
     let timeline = reader::timeline(store, &numbers, args.timeline)?;
-    let (number, since) =
-        (timeline.number(), args.since.unwrap_or_else(|| reader::default_since(&timeline, args.until)));
+    let number = timeline.number();
+    let since = args.since.unwrap_or_else(|| reader::default_since(&timeline, args.until));
     let (start, spans) = (timeline.snapshot_before(store, since)?, timeline.spans(store)?);
     let earlier = numbers.iter().copied().rfind(|&other| other < number);
     let search = Search { store, timeline: &timeline, spans: &spans, earlier, start, since, args };
@@ -98,7 +98,8 @@ fn of_archive(store: &dyn Store, args: &HistoryArgs) -> Result<(), ArchiveError>
             found => (changes, notes) = found?,
         }
     }
-    let (first, end) = (spans.iter().find_map(|span| span.from), timeline.end());
+    let first = spans.iter().find_map(|span| span.from);
+    let end = timeline.end();
     changes.limit_claim(first.unwrap_or(end).time);
     let reach =
         first.map_or_else(|| "has no snapshot".to_owned(), |first| format!("reaches from {}", stamp_text(first)));

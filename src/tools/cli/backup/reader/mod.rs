@@ -258,7 +258,8 @@ fn read_archive(
 /// The state after the transaction `wanted`.
 fn replay_to(files: &mut Files, wanted: Zxid) -> Result<Tree, ReadError> {
     let mut tree = files.oldest_tree()?;
-    let (first, mut progress) = (tree.view().zxid(), ProgressLine::new());
+    let first = tree.view().zxid();
+    let mut progress = ProgressLine::new();
     let last = files.records(first, |zxid, payload| {
         progress.show(|| format!("replaying: at {zxid}"));
         if let Some(Ok(record)) = (zxid <= wanted).then(|| TxnRecord::decode(payload)) {

@@ -44,7 +44,8 @@ pub(in crate::cli::backup) struct Tail {
 
 impl Tail {
     pub(in crate::cli::backup) fn new(server: &ConfigArgs, connect: &ConnectArgs) -> Result<Self, Failure> {
-        let (options, port) = (Box::new(configured(server)?.1), Port::of(server, connect)?);
+        let options = Box::new(configured(server)?.1);
+        let port = Port::of(server, connect)?;
         let shown = if is_running(&options) { port.shown(election::WAIT_MAX)? } else { None };
         let found = extent(&options, shown).map_err(|error| unreadable(&Location::Folder(server.file.clone()), &error));
         let committed = found?.committed.zxid;
@@ -121,7 +122,8 @@ impl Tail {
                 ReadError::Purged { at, reach }
             });
         }
-        let (mut expected, mut hint) = (self.last.clone().filter(|_| reach < at), self.hint.take());
+        let mut expected = self.last.clone().filter(|_| reach < at);
+        let mut hint = self.hint.take();
         let from = if expected.is_some() { Zxid(at.0 - 1) } else { at };
         let mut is_same = true;
         // An error leaves no hint, because the hint may be its cause: a truncation moves records.

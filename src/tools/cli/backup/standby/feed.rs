@@ -44,7 +44,8 @@ impl Feed {
     /// Runs until nobody takes the events. Unparking the thread ends a pause.
     pub(super) fn run(mut self) {
         loop {
-            let (began, had_reader) = (Instant::now(), self.reader.is_some());
+            let began = Instant::now();
+            let had_reader = self.reader.is_some();
             let looked = self.look();
             if self.events.send(Event::Looked(began, looked)).is_err() {
                 return;
@@ -62,7 +63,8 @@ impl Feed {
 
     fn read(&mut self) -> Result<(), ReadError> {
         let mut reader = self.reader.take().map_or_else(|| self.reload(), Ok)?;
-        let (mut batch, mut bytes) = (Vec::new(), 0);
+        let mut batch = Vec::new();
+        let mut bytes = 0;
         let read = reader.read(|zxid, payload| {
             batch.push((zxid, payload.to_vec()));
             bytes += payload.len();

@@ -41,7 +41,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 pub(super) fn run(store: &Location, server: &ConfigArgs, interval: Duration) -> Result<(), Failure> {
     let (config, options) = configured(server)?;
-    let (data_dir, archive, began) = (options.data_dir(), store.open(), Instant::now());
+    let data_dir = options.data_dir();
+    let archive = store.open();
+    let began = Instant::now();
     let folder = data_dir.standby().map_err(|error| data_failed(&error, &config))?;
     let newest = TargetArgs { to_time: None, to_zxid: None, timeline: None };
     let opened = common::load(store, &newest, options.tree, server.output).and_then(|loaded| {
@@ -55,12 +57,15 @@ pub(super) fn run(store: &Location, server: &ConfigArgs, interval: Duration) -> 
         Err(failure) => return folder.abandon().map_err(|error| data_failed(&error, &config)).and(Err(failure)),
     };
     let (sender, events) = mpsc::sync_channel(EVENTS_MAX);
-    let (options, position) = (past::recovery_options(options.tree), position_of(&loaded));
+    let options = past::recovery_options(options.tree);
+    let position = position_of(&loaded);
     let feed = Feed { store: archive, options, events: sender.clone(), position, reader: Some(reader) };
     let cannot_begin = |error| Failure::new(EXIT_FAILED, format!("cannot start a thread: {error}"), None, None);
     let _signals = signal::subscribe(move |_| _ = sender.send(Event::Stop)).map_err(cannot_begin)?;
     let feeder = thread::Builder::new().name("zoo-feed".to_owned()).spawn(|| feed.run()).map_err(cannot_begin)?;
-    let (latest, output, limits) = (Latest::new(loaded, began), server.output, data_dir.limits);
+    let latest = Latest::new(loaded, began);
+    let output = server.output;
+    let limits = data_dir.limits;
     let mut keeper = Keeper { store, config: &config, output, limits, folder, latest, written: None, problem: None };
     let stopped = keeper.follow(&events, interval).and_then(|()| keeper.finish(&events, feeder.thread()));
     // Freeing a large tree would delay the takeover.
@@ -171,7 +176,8 @@ impl Keeper<'_> {
     fn take(&mut self, event: Event) -> Result<(), Failure> {
         match event {
             Event::Loaded(loaded) => {
-                let (timeline, last) = (loaded.timeline, stamp_text(loaded.last));
+                let timeline = loaded.timeline;
+                let last = stamp_text(loaded.last);
                 print_error(format_args!(
                     "zoo-server: loaded timeline {timeline} anew at {last}, as after a gap or a restore"
                 ));

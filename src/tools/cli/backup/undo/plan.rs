@@ -19,7 +19,9 @@ pub(super) struct Undo<'a> {
 
 impl<'a> Undo<'a> {
     pub(super) fn plan(client: &Client, writes: &'a Writes<'_>) -> Result<Self, Error> {
-        let (mut wanted, mut unwanted, mut conflicts) = (Vec::new(), Vec::new(), Vec::new());
+        let mut wanted = Vec::new();
+        let mut unwanted = Vec::new();
+        let mut conflicts = Vec::new();
         for (path, touched) in &writes.touched {
             let path = path.as_str();
             match (&touched.before, &touched.after) {
@@ -43,7 +45,8 @@ impl<'a> Undo<'a> {
         let wanted = wanted.iter().map(|&(path, touched, before)| {
             let children = children.get(path).map_or(&[][..], Vec::as_slice);
             let counter = copy::needed_counter(touched.counter, children.len(), children.iter().copied());
-            let (data, acl) = (before.data.as_deref(), Some(acl::writable(&before.acl)));
+            let data = before.data.as_deref();
+            let acl = Some(acl::writable(&before.acl));
             Wanted { path, data, acl, mode: before.mode, counter }
         });
         let mut copy =

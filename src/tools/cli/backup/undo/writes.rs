@@ -24,7 +24,8 @@ pub(super) struct Image {
 impl Image {
     fn of(view: &View, path: &str) -> Option<Self> {
         let znode = view.znode(path)?;
-        let (data, acl) = (znode.data().map(<[u8]>::to_vec), view.acl(znode.acl_id()).list.clone());
+        let data = znode.data().map(<[u8]>::to_vec);
+        let acl = view.acl(znode.acl_id()).list.clone();
         Some(Self { data, acl, mode: mode_of(znode), stat: znode.stat() })
     }
 }
