@@ -13,6 +13,7 @@ import pytest
 from tests.system.kernels.server import GuestServer, wait
 from tests.system.kernels.trace import EVENTS, completed_writes, packets
 from tests.system.kernels.writers import LABEL, Writer
+from tests.system.lib.compression import BLOCK, expand, streams
 
 pytestmark = [pytest.mark.kernels, pytest.mark.qemu]
 
@@ -45,7 +46,9 @@ class Trial:
         self.fua_writes = sum(write.is_fua for write in writes if LABEL.search(write.data))
         times = {create: time for writer in self.writers for create, time in writer.acknowledgments(packets(trace))}
         assert len(times) >= WRITERS * WRITES_EACH, "the trace lacks acknowledgments"
-        early = early_times(times, writes)
+        compressed = list(compressed_frames(writes))
+        assert any(LABEL.search(data) for _, data in compressed), "no value is in a compressed frame"
+        early = early_times(times, [*((write.durable_at, write.data) for write in writes), *compressed])
         print(f"{len(early)} of {len(times)} acknowledgments were early; {self.fua_writes} writes of values had FUA")
 
         self.guest.boot()
@@ -78,12 +81,29 @@ class Trial:
         return lost
 
 
-def early_times(times, writes):
+def compressed_frames(writes):
+    """Yields when each compressed frame of the log was durable, and its records. The kernel may have split its write."""
+    for index, write in enumerate(writes):
+        for at, _ in streams(write.data):
+            start = at // BLOCK * BLOCK
+            frame, durable_at = write.data[start:], write.durable_at
+            while len(frame) < int.from_bytes(frame[28:32]) * BLOCK:
+                end = write.offset + start + len(frame)
+                rests = [(abs(place - index), other) for place, other in enumerate(writes) if other.offset == end and any(other.data)]
+                if not rests:
+                    durable_at = math.inf
+                    break
+                _, rest = min(rests, key=lambda found: found[0])
+                frame, durable_at = frame + rest.data, max(durable_at, rest.durable_at)
+            yield durable_at, expand(next(streams(frame))[1])
+
+
+def early_times(times, contents):
     """The times of the acknowledgments that were sent before every piece of their value was durable."""
     durable_at = {}
-    for write in sorted(writes, key=lambda write: write.durable_at):
-        for label in LABEL.findall(write.data):
-            durable_at.setdefault(label, write.durable_at)
+    for time, data in sorted(contents, key=lambda content: content[0]):
+        for label in LABEL.findall(data):
+            durable_at.setdefault(label, time)
     return [time for create, time in times.items() if any(durable_at.get(label, math.inf) > time for label in create.labels)]
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import random
 import re
 from typing import NamedTuple
 
@@ -10,7 +11,7 @@ from tests.system.lib.client import OK, Gone
 # The server has another path for writes above 128 KiB.
 SIZES = (128, 1024, 128, 5120, 128, 20_480, 128, 150 << 10)
 LABEL = re.compile(rb"<\d:\d{6}:\d{5}>")
-PIECE_LEN = 64
+PIECE_LEN, OPAQUE_PIECE_LEN = 64, 1024
 RESPONSE_HEADER = 24
 
 
@@ -24,14 +25,26 @@ class Create(NamedTuple):
         return f"/{self.writer}-{self.number}-".ljust(600 + 100 * self.writer + self.number % 100, "x")
 
     @property
+    def size(self):
+        return SIZES[(self.writer + self.number) % len(SIZES)]
+
+    @property
+    def is_opaque(self):
+        """Every second round of sizes does not compress, so that the log has long frames of both kinds."""
+        return self.size >= OPAQUE_PIECE_LEN and self.number // len(SIZES) % 2 == 1
+
+    @property
     def labels(self):
         """One for each piece of the value."""
-        size = SIZES[(self.writer + self.number) % len(SIZES)]
-        return [b"<%d:%06d:%05d>" % (self.writer, self.number, piece) for piece in range(size // PIECE_LEN)]
+        pieces = self.size // (OPAQUE_PIECE_LEN if self.is_opaque else PIECE_LEN)
+        return [b"<%d:%06d:%05d>" % (self.writer, self.number, piece) for piece in range(pieces)]
 
     @property
     def value(self):
         """Each piece repeats its label, so that one copy stays whole if the kernel splits a write there."""
+        if self.is_opaque:
+            noise = random.Random(self.path)
+            return b"".join(label + noise.randbytes(OPAQUE_PIECE_LEN // 2 - len(label)) for label in self.labels for _ in range(2))
         return b"".join(label * (PIECE_LEN // len(label)) for label in self.labels)
 
 
