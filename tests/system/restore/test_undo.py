@@ -11,7 +11,7 @@ from tests.system.clients.interposer import Interposer
 from tests.system.clients.test_shell_scripts import ALICE, script
 from tests.system.lib.client import OK, Client
 from tests.system.lib.commands import zoo_server
-from tests.system.lib.frames import ALL, OPEN, READ, Op, set_acl_body, set_data_body
+from tests.system.lib.frames import ALL, CREATE, OPEN, READ, Op, set_acl_body, set_data_body
 from tests.system.lib.servers import spawn_child, zoo_binary
 from tests.system.restore.archives import fails, succeeds, znodes
 from tests.system.restore.mistakes import ACLS, EPHEMERAL, SEQUENTIAL, Site, contents, random_write
@@ -228,3 +228,28 @@ def test_a_history_that_ends_before_a_later_deletion(server, tmp_path):
     assert admin.create("/app/a").err == admin.delete("/app/a") == OK
     fails(1, "writes may be missing", "backup", "undo", tmp_path / "copy", "/app", "--session", deploy.session, "--server", server.address)
     assert not admin.exists("/app/a")
+
+
+def test_a_zxid_that_ends_no_line_reverts_nothing(server):
+    deploy = Client(server)
+    assert deploy.create("/app").err == OK
+    own = deploy.set("/app", b"bad").stat["mzxid"]
+    admin = Client(server)
+    assert admin.create("/app/hotfix").err == OK
+    fails(1, "no such write", *command(server, "--line", hex(own)))
+    assert admin.exists("/app/hotfix")
+
+
+def test_another_ensemble_is_refused(server, start_server):
+    admin, deploy = Client(server), Client(server)
+    assert admin.create("/app").err == deploy.create("/app/new").err == OK and deploy.end()
+    other = start_server({})
+    assert Client(other).create("/app").err == OK
+    fails(1, "lack the znodes", "backup", "undo", server.config_file, "/app", "--session", deploy.session, "--server", other.address)
+
+
+def test_a_parent_gets_its_acl_back_before_its_children(server):
+    admin, deploy = Client(server), Client(server)
+    assert admin.create("/app").err == admin.create("/app/a").err == deploy.delete("/app/a") == OK
+    assert deploy.ask(Op.SET_ACL, set_acl_body("/app", [(ALL - CREATE, "world", "anyone")], -1)).err == OK and deploy.end()
+    assert undo(*command(server, "--session", deploy.session))["created"] == ["/app/a"] and admin.exists("/app/a")

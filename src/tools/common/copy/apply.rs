@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use zoo_runtime::client::{AclList, Client, CreateMode, Error, ErrorCode, ErrorKind, Op, Stat};
+use zoo_runtime::client::{Acl, AclList, Client, CreateMode, Error, ErrorCode, ErrorKind, Id, Op, Perms, Stat};
 
 use super::acl;
 use super::counter::{COUNTING_BYTES, counting, counting_child, raise_counter};
@@ -90,6 +90,11 @@ impl<'a> Writer<'a> {
 
     fn write(&mut self, plan: &'a Plan<'_>) -> Result<(), Error> {
         let client = self.client;
+        // The present ACL of a parent may refuse its new children.
+        let (early, late): (Vec<_>, Vec<_>) = plan.updates.iter().partition(|it| {
+            it.sets_acl && it.wanted.acl.as_ref().is_some_and(|acl| acl.iter().any(|it| lets_anyone_create(&it)))
+        });
+        self.for_each("setting ACLs", &early, |it| (it.wanted.path, update(client, it)))?;
         self.raise_counters(&plan.counters)?;
         let (mut line, mut rest) = (ProgressLine::new(), &plan.creates[..]);
         while !rest.is_empty() {
@@ -98,7 +103,7 @@ impl<'a> Writer<'a> {
             self.create_all(batch, false)?;
             line.show(|| format!("creating: {} of {} znodes", plan.creates.len() - rest.len(), plan.creates.len()));
         }
-        self.for_each("setting data and ACLs", &plan.updates, |it| (it.wanted.path, update(client, it)))?;
+        self.for_each("setting data and ACLs", &late, |it| (it.wanted.path, update(client, it)))?;
         let is_ready = |path: &&str| !self.absent.contains(path) && !self.unfinished.contains(path);
         let ready: Vec<_> = plan.last_acls.iter().filter(|(path, ..)| is_ready(path)).collect();
         let finished = self.for_each("setting ACLs", &ready, |(path, acl, _)| (*path, finish(client, path, acl)));
@@ -186,6 +191,10 @@ impl<'a> Writer<'a> {
         let counters = batch.iter().map(|it| (it.wanted.path, it.wanted.counter)).filter(|(_, to)| *to > 0);
         self.raise_counters(&counters.collect::<Vec<_>>())
     }
+}
+
+fn lets_anyone_create(entry: &Acl<'_>) -> bool {
+    entry.id == Id::anyone() && entry.perms.intersects(Perms::CREATE)
 }
 
 /// Whether further writes would fail too.

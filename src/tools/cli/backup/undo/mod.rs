@@ -101,10 +101,15 @@ pub(super) fn run(args: &UndoArgs) -> Result<(), Failure> {
     let client = ensemble::connect(&servers, &args.connect)?;
     client.retry(|| client.sync("/")).map_err(|error| ensemble::failed(&error, &servers))?;
     let writes = read(args, folders, client.last_zxid())?;
+    if plan::is_another_ensemble(&client, &writes).map_err(|error| ensemble::failed(&error, &servers))? {
+        let problem = "these servers lack the znodes of this history; nothing was changed";
+        return Err(Failure::new(EXIT_FAILED, problem, Some(&servers), Some("name the ensemble that has written it")));
+    }
     let mut undo = Undo::plan(&client, &writes).map_err(|error| ensemble::failed(&error, &servers))?;
     let output = args.output;
     let summary = undo.summary();
-    let what = format!("undo {}", counted(writes.count, "write"));
+    let what =
+        format!("undo {} of session {}", counted(writes.count, "write"), writes.session().expect("there are writes"));
     if args.dry_run {
         undo.lines().for_each(|line| output.text(&format!("{line}\n")));
         output.text(&format!("dry run, nothing was changed. To {what} on {servers}, it would {summary}\n"));

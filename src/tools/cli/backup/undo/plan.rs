@@ -11,6 +11,25 @@ use crate::common::units::counted;
 
 const WRITTEN: Conflict = Conflict::Differs("it was written since");
 
+/// Some of these may have been deleted since the history ends, but hardly all.
+const WITNESSES_MAX: usize = 64;
+
+/// Whether the servers have none of the history's other znodes. A run would then find nothing to undo, and succeed.
+pub(super) fn is_another_ensemble(client: &Client, writes: &Writes<'_>) -> Result<bool, Error> {
+    let others = writes.view().iter().filter(|znode| {
+        znode.stat().czxid.0 > 0 && !znode.is_ephemeral() && !writes.touched.contains_key(&**znode.path())
+    });
+    let mut has_asked = false;
+    for znode in others.take(WITNESSES_MAX) {
+        match look_up(client, znode.path())? {
+            Ok(Some(live)) if is_same_znode(&znode.stat(), &live) => return Ok(false),
+            Ok(_) => has_asked = true,
+            Err(_) => {}
+        }
+    }
+    Ok(has_asked)
+}
+
 /// The changes that revert the writes.
 pub(super) struct Undo<'a> {
     pub(super) copy: Plan<'a>,

@@ -137,6 +137,10 @@ impl<'a> Writes<'a> {
                 self.is_closed |= matches!(txn, Txn::CloseSession { .. });
             }
         }
+        // A line begins right after the zxid that it names. A later one may be another client's.
+        if matches!(self.choice, Choice::NextLine) {
+            self.choice = Choice::Line { session: SessionId::NONE, first: record.header.zxid, runs: HashMap::new() };
+        }
         reclaim(&mut self.tree);
     }
 
@@ -163,6 +167,10 @@ impl<'a> Writes<'a> {
         }
         self.count += paths.len();
         paths
+    }
+
+    pub(super) const fn session(&self) -> Option<SessionId> {
+        self.choice.session()
     }
 
     /// The state after the last transaction.
