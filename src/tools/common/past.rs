@@ -132,6 +132,9 @@ pub(crate) fn load(
 pub(crate) fn describe(loaded: &Loaded, target: Target) -> String {
     let next = match (loaded.next, target) {
         (Some(next), _) => format!("the first one left out is {}", stamp_text(next)),
+        (None, Target::Time(_)) if loaded.last.zxid < loaded.newest => {
+            "the later ones are in another timeline".to_owned()
+        }
         (None, Target::Time(_)) => {
             "that is the newest. If it is too early, wait for one zoo.backup.interval, and try again".to_owned()
         }

@@ -20,6 +20,9 @@ const USAGE: &str = "Write archive:STORE@WHEN/PATH. WHEN is a time such as 10m o
 pub(super) fn read(context: &Context<'_>, side: &str, timeline: Option<u32>) -> Result<Subtree, Failure> {
     let (store, target, top) = split(side).ok_or(USAGE)?;
     let store: Location = store.parse()?;
+    if matches!(&store, Location::Folder(file) if file.is_file()) {
+        return Err(format!("{store} is no archive; `zoo-server backup create` makes one from a server's files").into());
+    }
     path::validate(top).map_err(|error| format!("{top}: {error}"))?;
     let loaded = past::load(&*store.open(), timeline, target, past::tree_options());
     let loaded = loaded.map_err(|error| format!("{store}: {error}; {}", error.advice()))?;

@@ -30,7 +30,9 @@ pub(super) fn of_acls(old: &AclList<'_>, new: &AclList<'_>) -> String {
 fn of_text(old: &str, new: &str) -> String {
     // Most values end without a line break, so that is worth a remark only if it is a difference.
     let has_hint = !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
-    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).diff_lines(old, new);
+    // A bare carriage return ends no line here.
+    let [old, new] = [old, new].map(|text| Vec::from_iter(text.split_inclusive('\n')));
+    let diff = TextDiff::configure().timeout(SEARCH_TIME_MAX).newline_terminated(true).diff_slices(&old, &new);
     diff.unified_diff().missing_newline_hint(has_hint).to_string()
 }
 
@@ -48,6 +50,7 @@ mod tests {
         assert_eq!(of_data(b"a\nb\nc", b"a\nB\nc"), "@@ -1,3 +1,3 @@\n a\n-b\n+B\n c\n");
         assert_eq!(of_data(b"a\n", b"a"), "@@ -1 +1 @@\n-a\n+a\n\\ No newline at end of file\n");
         assert_eq!(of_data(b"\xff\n", br"\xff"), "@@ -1 +1 @@\n-\\xff\\n\n+\\\\xff\n");
+        assert_eq!(of_data(b"", b"a\rb"), "@@ -0,0 +1 @@\n+a\rb\n");
         assert_eq!(of_data(b"", b"a"), "@@ -0,0 +1 @@\n+a\n");
     }
 }
