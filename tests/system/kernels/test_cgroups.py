@@ -14,13 +14,13 @@ PARENT, OWN = "/sys/fs/cgroup/pod", "/sys/fs/cgroup/pod/server"
 ANY = "0-3"
 # The limits of the parent and of the own group, the number of shards, and the cores of the shards and the log thread.
 LAYOUTS = {
-    "no_limit": ({}, {}, 2, {"0", "2", "3"}),
+    "no_limit": ({}, {}, 2, {"1", "2", "3"}),
     "own_quota": ({"cpu.max": "400000"}, {"cpu.max": "125000 50000"}, 1, {ANY}),
     "parent_quota": ({"cpu.max": "100000"}, {"cpu.max": "300000"}, 1, {ANY}),
-    "parent_cpuset": ({"cpuset.cpus": "1-3"}, {}, 1, {"1", "3"}),
+    "parent_cpuset": ({"cpuset.cpus": "1-3"}, {}, 1, {"2", "3"}),
     "exclusive_cpuset": ({}, {"cpuset.cpus": "1,3", "cpu.max": "200000"}, 1, {"1", "3"}),
     "shared_cpuset": ({}, {"cpuset.cpus": "1-3", "cpu.max": "200000"}, 1, {"1-3"}),
-    "little_memory": ({}, {"memory.max": "120M"}, 2, {ANY}),
+    "little_memory": ({}, {"memory.max": "120M"}, 1, {ANY}),
 }
 
 

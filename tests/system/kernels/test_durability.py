@@ -38,7 +38,7 @@ class Trial:
         guest.mount(self.disk, file_system)
         self.server = GuestServer(guest, config).wait_serving()
         self.writers = [Writer(self.server, number) for number in range(WRITERS)]
-        self.fua_writes = 0  # of those that carry values
+        self.fua_writes = self.compressed_frames = 0  # of those that carry values
 
     def crash(self):
         trace = self.write_and_kill()
@@ -47,7 +47,7 @@ class Trial:
         times = {create: time for writer in self.writers for create, time in writer.acknowledgments(packets(trace))}
         assert len(times) >= WRITERS * WRITES_EACH, "the trace lacks acknowledgments"
         compressed = list(compressed_frames(writes))
-        assert any(LABEL.search(data) for _, data in compressed), "no value is in a compressed frame"
+        self.compressed_frames = sum(bool(LABEL.search(data)) for _, data in compressed)
         early = early_times(times, [*((write.durable_at, write.data) for write in writes), *compressed])
         print(f"{len(early)} of {len(times)} acknowledgments were early; {self.fua_writes} writes of values had FUA")
 
@@ -112,7 +112,7 @@ def early_times(times, contents):
 def test_commits_with_fua(guest, file_system, block_size):
     trial = Trial(guest, file_system, block_size)
     assert trial.crash() == Findings()
-    assert trial.fua_writes
+    assert trial.fua_writes and trial.compressed_frames
 
 
 def test_commits_without_io_uring(guest):
@@ -127,7 +127,7 @@ def test_commits_with_flushes(guest):
     finally:
         guest.run("umount /sys/dev/block")
     assert trial.crash() == Findings()
-    assert not trial.fua_writes
+    assert not trial.fua_writes and trial.compressed_frames
 
 
 def test_the_checks_find_a_server_that_does_not_sync(guest):
