@@ -111,6 +111,8 @@ pub(crate) struct Clients {
     abandoned: Vec<(Rc<Share>, usize)>,
     /// Whether several clients have written to this server recently, as of the last batch or tick.
     is_contested: bool,
+    /// How many answers of the current batch can lack a transaction, if all its transactions are from this server's clients.
+    spare_answers: i64,
     /// A copy of the server's limits, and the number of their changes.
     buckets: Vec<Arc<Bucket>>,
     changes: u64,
@@ -126,6 +128,7 @@ impl Clients {
             passed: 0,
             abandoned: Vec::new(),
             is_contested: false,
+            spare_answers: 0,
             buckets: Vec::new(),
             changes: 0,
             shared,
@@ -238,6 +241,22 @@ impl Clients {
     #[inline]
     pub(crate) fn note_answer(&self, client: &Client, now: Instant) {
         self.shared.contest.note_writer(client.share.id(), now);
+    }
+
+    /// Notes a committed batch. More transactions than answers to this server's clients show a foreign write.
+    pub(crate) fn note_batch(&mut self, transactions: i64, answers: usize, at: Instant) {
+        self.spare_answers = (answers as i64).saturating_sub(transactions);
+        if self.spare_answers < 0 {
+            self.note_foreign_write(at);
+        }
+    }
+
+    /// Notes an answer of that batch, such as to a `sync`, that may have been taken for a foreign write's.
+    pub(crate) fn note_answer_without_transaction(&mut self, now: Instant) {
+        self.spare_answers = self.spare_answers.saturating_sub(1);
+        if self.spare_answers < 0 {
+            self.note_foreign_write(now);
+        }
     }
 
     /// Notes a write that came through another server. Its client is unknown here, so it counts as a second one.

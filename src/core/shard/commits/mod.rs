@@ -50,9 +50,7 @@ impl Shard {
         let answers: u64 = published.sub_batches.iter().map(own).sum();
         let newest = published.sub_batches.last().map_or_else(|| self.version.zxid(), |last| last.version.zxid());
         let of_all_shards: usize = published.sub_batches.iter().flat_map(|one| &one.replies).map(Vec::len).sum();
-        if newest.0.saturating_sub(self.version.zxid().0) > of_all_shards as i64 {
-            self.clients.note_foreign_write(published.decided);
-        }
+        self.clients.note_batch(newest.0.saturating_sub(self.version.zxid().0), of_all_shards, published.decided);
         let passed = now.since(published.decided);
         self.stats.stages.record_n(latency::Stage::Publish, passed, answers);
         let (mut fan_out, mut unblocked) = (FanOut::default(), Vec::new());
@@ -137,8 +135,7 @@ impl Shard {
                 self.clients.release(&mut connection.client, weight);
                 self.clients.note_answer(&connection.client, now);
                 if !op.class().is_update() {
-                    // This response has no transaction, so `publish` may have taken another client's for it.
-                    self.clients.note_foreign_write(now);
+                    self.clients.note_answer_without_transaction(now);
                 } else if op != OpCode::CLOSE_SESSION && error_of(&frames[frame.clone()]) == Some(ErrorCode::OK) {
                     // A learner answers some errors and the end of a local session without a commit.
                     self.clients.note_commit(now.since(started), weight, queued, now);

@@ -107,6 +107,20 @@ fn a_client_is_not_its_own_rival_on_another_shard() {
 }
 
 #[test]
+fn a_sync_is_no_rival_but_hides_none() {
+    for (transactions, is_alone) in [(4, true), (5, false), (6, false)] {
+        let mut clients = Clients::new(WRITE_BYTES_MIN, Arc::new(Shared::new(1, Zxid::ZERO)));
+        let now = Instant(0);
+        let mut client = clients.of_address([127, 0, 0, 1].into(), now);
+        // The batch answers four writes and a sync.
+        clients.note_batch(transactions, 5, now);
+        clients.note_answer_without_transaction(now);
+        clients.hold(&mut client, crate::shard::clients::Weight { client: WRITE_BYTES_MIN << 10, multis: 0 });
+        assert_eq!(clients.admit(ConnectionId { shard: 0, slot: 0, generation: 1 }, &client, false), is_alone);
+    }
+}
+
+#[test]
 fn a_client_that_returns_is_not_its_own_rival() {
     let mut clients = Clients::new(WRITE_BYTES_MIN, Arc::new(Shared::new(1, Zxid::ZERO)));
     let mut is_alone_after_a_visit = |host: u8| {
