@@ -69,7 +69,7 @@ def parse():
     parser.add_argument("names", nargs="*", default=list(MEASUREMENTS), metavar="NAME", help="default: all")
     parser.add_argument("--quick", action="store_true", help="a smoke test")
     parser.add_argument("--no-set-up", action="store_true", help="skip the packages and the server's build. ZOO_SERVER may name a binary")
-    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build, for the measurements that compare builds")
+    parser.add_argument("--beside", action="append", default=[], metavar="BINARY", help="another build, to compare it with ours")
     parser.add_argument("--rows", default="", metavar="PATTERN", help="a regular expression for the rows of the larger tables")
     parser.add_argument("--readme", action="store_true", help=f"measure nothing, but write the last `operations` to {operations.PAGE}")
     options = parser.parse_args()
