@@ -189,8 +189,8 @@ fn seeds_that_have_failed() {
     // Avoided candidates, a deaf leader that proposes, a better vote just after the decision, and learners that
     // return for a snapshot. A removed server that rejoins, and followers that wait for another's long installation.
     // Sessions that expire just after their member has rejoined.
-    // A copy-on-write volume with a hidden limit.
-    for seed in [7_026_052, 7_023_266, 7_021_057, 7_036_167, 497, 193, 210, 8_109_255, 5821] {
+    // A copy-on-write volume with a hidden limit. A local session that expires while the tree is dropped.
+    for seed in [7_026_052, 7_023_266, 7_021_057, 7_036_167, 497, 193, 210, 8_109_255, 5821, 2642] {
         assert_eq!(run::run(Plan::of(seed, None)).violation, None, "seed {seed}");
     }
 }

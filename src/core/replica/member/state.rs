@@ -237,7 +237,10 @@ impl Member {
         }
         self.drive(common);
         self.watch_connections(common);
-        clients::expire_local_sessions(common);
+        // That publishes a version, and the empty tree of a member that has dropped its own is no state.
+        if self.disk.tree() == TreeState::Loaded {
+            clients::expire_local_sessions(common);
+        }
         self.run_leader(common, Leading::maintain);
     }
 
