@@ -227,9 +227,10 @@ def test_the_leaders_member_list_counts(new_ensemble):
     member.extra_lines = [*member.extra_lines, *strangers]
     ensemble.start([1, 2])
     ensemble.spawn([3])
-    ensemble.wait("the member has started", member.is_started)
+    ensemble.wait("the member has joined", member.serves)
+    wait_for("its own list no longer counts", lambda: status(member.address)["verdict"] == "healthy")
     answer = status(member.address)
-    assert answer["verdict"] == "degraded" and sorted(other["id"] for other in answer["others"]) == [1, 2], answer
+    assert sorted(other["id"] for other in answer["others"]) == [1, 2], answer
 
 
 @pytest.mark.mounts

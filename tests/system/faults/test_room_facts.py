@@ -49,7 +49,12 @@ def test_older_snapshots_stay_if_the_newest_has_rotted_since_the_start(start_ser
     server.keys["snapCount"] = 100_000
     server.start()
     flip_bit(newest := data_files(disk, "snapshot.")[-1], 500_000)
-    wait_for("the damage is found", lambda: fill(disk, is_exact=False) or newest.name in server.log(server.log_start).partition("ERROR")[2])
+
+    def is_settled():
+        """While the disk fills, a new snapshot may still fit, and replace the damaged one before that is read."""
+        return newest.name in server.log(server.log_start).partition("ERROR")[2] or data_files(disk, "snapshot.")[-1] > newest
+
+    wait_for("the damage is found or replaced", lambda: fill(disk, is_exact=False) or is_settled())
     server.kill()
     give_room(disk)
     server.start()

@@ -1,5 +1,6 @@
 """A client that restores a persistent watch gets one true event for each path that has changed."""
 
+import os
 import subprocess
 from contextlib import closing
 from pathlib import Path
@@ -213,11 +214,11 @@ def test_the_past_reveals_no_name_below_a_closed_znode(server):
 
 def test_a_deletion_whose_acl_is_forgotten_reveals_no_name(start_server):
     """The restarted server reads the deletions from before its snapshot, but not the much older creations."""
-    server = start_server(config={"snapCount": 20, "zoo.memory": "256m"})
+    server = start_server(config={"snapCount": 20, "zoo.memory": "256m", "preAllocSize": 2048})
     writer = log_in(Client(server))
     create(writer, "/app", "/app/open")
     create(writer, *(f"/app/{parent}{name}" for parent in ("kept", "opened", "replaced") for name in ("", "/name")), acls=SECRET)
-    assert all(writer.set("/", bytes(1_000_000)).err == OK for _ in range(18))
+    assert all(writer.set("/", os.urandom(1_000_000)).err == OK for _ in range(40))
     seen = writer.last_zxid
     delete(writer, "/app/open", "/app/kept/name", "/app/opened/name", "/app/replaced/name", "/app/replaced")
     create(writer, "/app/replaced")
